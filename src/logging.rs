@@ -1,15 +1,15 @@
 //! Logs in the formats of etcd's logger: one JSON object per line with `level`, `ts`, `caller`, `msg` and the fields, or the
 //! same as text.
 mod journal;
-mod pairs;
 mod rotation;
 
 use crate::config::Values;
-use detcd_runtime_tokio::{clock, recorder};
+use detcd_runtime_tokio::{clock, log::FIELDS, recorder};
 use journal::Journal;
 pub(crate) use rotation::{RotatedFile, Rotation};
 use serde_json::Value;
 use std::{
+    borrow::Cow,
     fmt,
     fs::OpenOptions,
     io::{self, Write},
@@ -159,12 +159,10 @@ impl<S: Subscriber> Layer<S> for Lines {
             Level::DEBUG | Level::TRACE => "debug",
         };
         let caller = caller(facts.file().unwrap_or_default(), facts.line().unwrap_or_default());
-        let (message, mut all) = pairs::split(&fields.message);
-        all.extend(fields.rest);
-        let head: [&str; 4] = [level, &clock::rfc3339(clock::wall_nanos(), 6), &caller, message];
+        let head: [&str; 4] = [level, &clock::rfc3339(clock::wall_nanos(), 6), &caller, &fields.message];
         let line = match self.format {
-            Format::Json => json_line(head, &all),
-            Format::Console => console_line(head, &all),
+            Format::Json => json_line(head, &fields.rest),
+            Format::Console => console_line(head, &fields.rest),
         };
         for output in self.outputs.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             // There is no place to report a failed write.
@@ -188,7 +186,7 @@ fn caller(file: &str, number: u32) -> String {
 }
 
 /// Formats a line with its newline. `head`: level, time, caller and message, here and in the next function.
-fn json_line([level, time, caller, message]: [&str; 4], fields: &[(&str, Value)]) -> String {
+fn json_line([level, time, caller, message]: [&str; 4], fields: &[(impl AsRef<str>, Value)]) -> String {
     let text = |text: &str| Value::from(text).to_string();
     let mut line = format!(
         "{{\"level\":{},\"ts\":{},\"caller\":{},\"msg\":{}",
@@ -198,14 +196,21 @@ fn json_line([level, time, caller, message]: [&str; 4], fields: &[(&str, Value)]
         text(message)
     );
     for (name, value) in fields {
-        line += &format!(",{}:{value}", text(name));
+        line += &format!(",{}:{value}", text(name.as_ref()));
     }
     line + "}\n"
 }
 
 /// A line for people, which tools compare nevertheless: there is a space behind each colon and comma.
-pub fn console_line([level, time, caller, message]: [&str; 4], fields: &[(&str, Value)]) -> String {
-    let mut line = format!("{time}\t{level}\t{caller}\t{message}");
+pub fn console_line(
+    [level, time, caller, message]: [&str; 4],
+    fields: &[(impl AsRef<str>, Value)],
+) -> String {
+    let mut line = format!("{time}\t{level}\t{caller}\t");
+    for letter in message.chars() {
+        // A message never begins a line that looks like another one.
+        if letter.is_control() { line.extend(letter.escape_default()) } else { line.push(letter) }
+    }
     if !fields.is_empty() {
         let value = |value: &Value| match value {
             Value::Array(items) => {
@@ -213,8 +218,9 @@ pub fn console_line([level, time, caller, message]: [&str; 4], fields: &[(&str, 
             }
             other => other.to_string(),
         };
-        let pairs =
-            fields.iter().map(|(name, content)| format!("{}: {}", Value::from(*name), value(content)));
+        let pairs = fields
+            .iter()
+            .map(|(name, content)| format!("{}: {}", Value::from(name.as_ref()), value(content)));
         line += &format!("\t{{{}}}", pairs.collect::<Vec<_>>().join(", "));
     }
     line + "\n"
@@ -225,7 +231,22 @@ struct Fields {
     message: String,
     fatal: bool,
     /// In their order.
-    rest: Vec<(&'static str, Value)>,
+    rest: Vec<(Cow<'static, str>, Value)>,
+}
+
+/// Maximum length of a text in a field. Callers choose some of them, and a log must not grow by megabytes for each.
+const TEXT_BYTES_MAX: usize = 16 * 1024;
+
+/// Cuts long texts.
+fn shortened(value: Value) -> Value {
+    match &value {
+        Value::Array(_) if value.to_string().len() > TEXT_BYTES_MAX => shortened(value.to_string().into()),
+        Value::String(text) if text.len() > TEXT_BYTES_MAX => {
+            let start = (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+            Value::from(format!("{start}… ({} bytes)", text.len()))
+        }
+        _ => value,
+    }
 }
 
 impl Fields {
@@ -233,7 +254,11 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             (FATAL, _) => self.fatal = true,
-            (name, value) => self.rest.push((name, value)),
+            (FIELDS, Value::String(more)) => {
+                let more: Vec<(String, Value)> = serde_json::from_str(&more).unwrap_or_default();
+                self.rest.extend(more.into_iter().map(|(name, value)| (name.into(), shortened(value))));
+            }
+            (name, value) => self.rest.push((name.into(), shortened(value))),
         }
     }
 }
@@ -289,9 +314,28 @@ mod tests {
         );
         let head = ["info", "1970-01-01T00:00:00.000001Z", &caller, "hello"];
         let start = "1970-01-01T00:00:00.000001Z\tinfo\tnet/dial.rs:12\thello";
-        assert_eq!(console_line(head, &[]), format!("{start}\n"));
+        let none: [(&str, Value); 0] = [];
+        assert_eq!(console_line(head, &none), format!("{start}\n"));
         let object = "{\"name\": \"a\\\"b\", \"list\": [\"x\", \"y\"]}";
         assert_eq!(console_line(head, &fields), format!("{start}\t{object}\n"));
+    }
+
+    #[test]
+    fn text_from_outside_stays_in_its_field() {
+        let nasty = "x\" level=fatal msg=y end=1\n1970-01-01T00:00:00Z\tfatal\ta.rs:1\tthe disk is full";
+        let fields = [("user", Value::from(nasty))];
+        let head = ["warn", "1970-01-01T00:00:00.000001Z", "a.rs:1", "invalid\nlogin"];
+        let line = json_line(head, &fields);
+        let parsed: Value = serde_json::from_str(&line).unwrap();
+        assert_eq!((&parsed["level"], &parsed["user"]), (&Value::from("warn"), &Value::from(nasty)));
+        assert_eq!(parsed.as_object().unwrap().len(), 5, "{line}");
+        for (line, tabs) in [(line, 0), (console_line(head, &fields), 4)] {
+            assert_eq!((line.matches('\n').count(), line.matches('\t').count()), (1, tabs), "{line}");
+        }
+        assert_eq!(
+            shortened("é".repeat(TEXT_BYTES_MAX).into()).as_str().map(str::len),
+            Some(TEXT_BYTES_MAX + 17)
+        );
     }
 
     #[test]

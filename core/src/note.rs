@@ -1,6 +1,10 @@
 //! Events for the operator's log, typed. No decision depends on them.
-use crate::{ClientError, ClusterId, Member, MemberId, Retention, Span};
-use alloc::{string::String, vec::Vec};
+use crate::{ClientError, ClusterId, Line, Member, MemberId, Retention, Span};
+use alloc::{
+    format,
+    string::{String, ToString as _},
+    vec::Vec,
+};
 use core::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,119 +165,148 @@ pub enum Note {
     },
 }
 
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Note {
+    pub fn line(&self) -> Line {
         let id = |leader: &Option<MemberId>| leader.unwrap_or_default();
         match self {
-            Note::Booted { member, cluster, term, last_index, commit } => write!(
-                f,
-                "booted member={member} cluster={cluster} term={term} last-index={last_index} commit={commit}"
-            ),
+            Note::Booted { member, cluster, term, last_index, commit } => Line::new("booted")
+                .with("member", *member)
+                .with("cluster", *cluster)
+                .with("term", *term)
+                .with("last-index", *last_index)
+                .with("commit", *commit),
             Note::BecameFollower { term, leader } => {
-                write!(f, "became follower term={term} leader={}", id(leader))
+                Line::new("became follower").with("term", *term).with("leader", id(leader))
             }
-            Note::BecamePreCandidate { term } => write!(f, "became pre-candidate term={term}"),
-            Note::BecameCandidate { term } => write!(f, "became candidate term={term}"),
-            Note::BecameLeader { term } => write!(f, "became leader term={term}"),
+            Note::BecamePreCandidate { term } => Line::new("became pre-candidate").with("term", *term),
+            Note::BecameCandidate { term } => Line::new("became candidate").with("term", *term),
+            Note::BecameLeader { term } => Line::new("became leader").with("term", *term),
             Note::LeaderChanged { leader, term } => {
-                write!(f, "leader changed leader={} term={term}", id(leader))
+                Line::new("leader changed").with("leader", id(leader)).with("term", *term)
             }
-            Note::QuorumLost { term } => write!(f, "quorum lost, stepping down term={term}"),
-            Note::DiskStuck { term } => write!(f, "disk stuck, stepping down term={term}"),
+            Note::QuorumLost { term } => Line::new("quorum lost, stepping down").with("term", *term),
+            Note::DiskStuck { term } => Line::new("disk stuck, stepping down").with("term", *term),
+            // etcd has the members in the text too.
             Note::MembershipChanged { voters, voters_outgoing, learners } => {
-                f.write_str("switched to configuration")?;
-                write_ids(f, " voters", voters)?;
-                if !voters_outgoing.is_empty() {
-                    write_ids(f, " outgoing", voters_outgoing)?;
-                }
-                if learners.is_empty() { Ok(()) } else { write_ids(f, " learners", learners) }
+                let list = |name, ids: &[MemberId]| match ids.is_empty() {
+                    true => String::new(),
+                    false => format!(" {name}=({})", Ids(ids)),
+                };
+                Line::formatted(format_args!(
+                    "switched to configuration voters=({}){}{}",
+                    Ids(voters),
+                    list("outgoing", voters_outgoing),
+                    list("learners", learners)
+                ))
             }
-            Note::SnapshotNeeded { peer, next } => write!(f, "snapshot needed peer={peer} next={next}"),
+            Note::SnapshotNeeded { peer, next } => {
+                Line::new("snapshot needed").with("peer", *peer).with("next", *next)
+            }
             Note::SnapshotSending { peer, next, index } => {
-                write!(f, "sending snapshot peer={peer} next={next} index={index}")
+                Line::new("sending snapshot").with("peer", *peer).with("next", *next).with("index", *index)
             }
-            Note::SnapshotRestored { index, term, commit } => {
-                write!(f, "restored snapshot index={index} term={term} commit={commit}")
+            Note::SnapshotRestored { index, term, commit } => Line::new("restored snapshot")
+                .with("index", *index)
+                .with("term", *term)
+                .with("commit", *commit),
+            Note::SnapshotApplying { index, applied } => Line::new("applying snapshot")
+                .with("current-applied-index", *applied)
+                .with("incoming-snapshot-index", *index),
+            Note::SnapshotApplied { index, term, revision } => Line::new("applied snapshot")
+                .with("snapshot-index", *index)
+                .with("snapshot-term", *term)
+                .with("revision", *revision),
+            Note::LogTailLost { commit, last_index } => Line::new("the log ends before the commit index")
+                .with("commit", *commit)
+                .with("last-index", *last_index),
+            Note::LogTailFound { commit } => {
+                Line::new("the log is whole again up to").with("commit", *commit)
             }
-            Note::SnapshotApplying { index, applied } => {
-                write!(f, "applying snapshot current-applied-index={applied} incoming-snapshot-index={index}")
+            Note::CheckpointTaken { member, applied, newest, count } => Line::new("triggering snapshot")
+                .with("local-member-id", *member)
+                .with("local-member-applied-index", *applied)
+                .with("local-member-snapshot-index", *newest)
+                .with("local-member-snapshot-count", *count),
+            Note::CheckpointSaved { index } => {
+                Line::new("saved snapshot to disk").with("snapshot-index", *index)
             }
-            Note::SnapshotApplied { index, term, revision } => {
-                write!(f, "applied snapshot snapshot-index={index} snapshot-term={term} revision={revision}")
+            Note::LogCompacted { index } => Line::new("compacted Raft logs").with("compact-index", *index),
+            Note::TransferStarted { to } => Line::new("leadership transfer started").with("to", *to),
+            Note::TransferAborted { to } => Line::new("leadership transfer aborted").with("to", *to),
+            Note::MemberApplied { member, name } => {
+                Line::new("member applied").with("id", *member).with("name", name.as_str())
             }
-            Note::LogTailLost { commit, last_index } => {
-                write!(f, "the log ends before the commit index commit={commit} last-index={last_index}")
-            }
-            Note::LogTailFound { commit } => write!(f, "the log is whole again up to commit={commit}"),
-            Note::CheckpointTaken { member, applied, newest, count } => write!(
-                f,
-                "triggering snapshot local-member-id={member} local-member-applied-index={applied} \
-                 local-member-snapshot-index={newest} local-member-snapshot-count={count}"
-            ),
-            Note::CheckpointSaved { index } => write!(f, "saved snapshot to disk snapshot-index={index}"),
-            Note::LogCompacted { index } => write!(f, "compacted Raft logs compact-index={index}"),
-            Note::TransferStarted { to } => write!(f, "leadership transfer started to={to}"),
-            Note::TransferAborted { to } => write!(f, "leadership transfer aborted to={to}"),
-            Note::MemberApplied { member, name } => write!(f, "member applied id={member} name={name}"),
-            Note::MemberAdded(Member { id, peer_urls, is_learner, .. }) => write!(
-                f,
-                "added member added-peer-id={id} added-peer-peer-urls={peer_urls:?} added-peer-is-learner={is_learner}"
-            ),
-            Note::MemberRemoved(id) => write!(f, "removed member removed-remote-peer-id={id}"),
-            Note::MemberUpdated(Member { id, peer_urls, .. }) => {
-                write!(f, "updated member updated-remote-peer-id={id} updated-remote-peer-urls={peer_urls:?}")
-            }
-            Note::MemberPromoted(id) => write!(f, "promote member promoted-member-id={id}"),
+            Note::MemberAdded(Member { id, peer_urls, is_learner, .. }) => Line::new("added member")
+                .with("added-peer-id", *id)
+                .with("added-peer-peer-urls", &peer_urls[..])
+                .with("added-peer-is-learner", *is_learner),
+            Note::MemberRemoved(id) => Line::new("removed member").with("removed-remote-peer-id", *id),
+            Note::MemberUpdated(Member { id, peer_urls, .. }) => Line::new("updated member")
+                .with("updated-remote-peer-id", *id)
+                .with("updated-remote-peer-urls", &peer_urls[..]),
+            Note::MemberPromoted(id) => Line::new("promote member").with("promoted-member-id", *id),
             Note::Expelled { by: Some(by) } => {
-                write!(f, "this member was removed from the cluster, says {by}")
+                Line::formatted(format_args!("this member was removed from the cluster, says {by}"))
             }
-            Note::Expelled { by: None } => f.write_str("this member was removed from the cluster"),
-            Note::ClusterVersion { version } => write!(f, "cluster version {version}"),
-            Note::AlarmRaised { member, alarm } => write!(f, "alarm raised member={member} alarm={alarm}"),
-            Note::AlarmCleared { member, alarm } => write!(f, "alarm cleared member={member} alarm={alarm}"),
-            Note::LeaseExpired { lease } => write!(f, "lease expired id={lease:x}"),
-            Note::LeaseNotRevoked { lease, error } => {
-                write!(f, "failed to revoke lease lease-id={lease:016x} error=\"{error}\"")
+            Note::Expelled { by: None } => Line::new("this member was removed from the cluster"),
+            Note::ClusterVersion { version } => Line::formatted(format_args!("cluster version {version}")),
+            Note::AlarmRaised { member, alarm } => {
+                Line::new("alarm raised").with("member", *member).with("alarm", i64::from(*alarm))
             }
-            Note::SpaceLow { used, quota, percent } => write!(
-                f,
-                "the database has used {percent}% of its quota current-db-size-bytes={used} quota-backend-bytes={quota}"
-            ),
+            Note::AlarmCleared { member, alarm } => {
+                Line::new("alarm cleared").with("member", *member).with("alarm", i64::from(*alarm))
+            }
+            Note::LeaseExpired { lease } => Line::new("lease expired").with("id", format!("{lease:x}")),
+            Note::LeaseNotRevoked { lease, error } => Line::new("failed to revoke lease")
+                .with("lease-id", format!("{lease:016x}"))
+                .text("error", error),
+            Note::SpaceLow { used, quota, percent } => {
+                Line::formatted(format_args!("the database has used {percent}% of its quota"))
+                    .with("current-db-size-bytes", *used)
+                    .with("quota-backend-bytes", *quota)
+            }
             Note::CompactionStarted { revision, retention } => {
-                write!(f, "starting auto {}", Compaction(*revision, *retention))
+                let texts = ["starting auto periodic compaction", "starting auto revision compaction"];
+                compaction(texts, *revision, *retention)
             }
             Note::CompactionCompleted { revision, retention, took } => {
-                write!(f, "completed auto {} took={}ms", Compaction(*revision, *retention), took.as_millis())
+                let texts = ["completed auto periodic compaction", "completed auto revision compaction"];
+                let took = format!("{}ms", took.as_millis());
+                compaction(texts, *revision, *retention).with("took", took)
             }
             Note::CompactionFailed { revision, retention, error } => {
-                write!(f, "failed auto {} error={error}", Compaction(*revision, *retention))
+                let texts = ["failed auto periodic compaction", "failed auto revision compaction"];
+                compaction(texts, *revision, *retention).with("error", error.to_string())
             }
-            Note::MessageRefused { from, reason } => write!(f, "message refused from={from} reason={reason}"),
+            Note::MessageRefused { from, reason } => {
+                Line::new("message refused").with("from", *from).with("reason", *reason)
+            }
         }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.line().fmt(f)
     }
 }
 
 /// As etcd logs it.
-struct Compaction(i64, Retention);
-
-impl fmt::Display for Compaction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Compaction(revision, retention) = self;
-        match retention {
-            Retention::Period(period) => {
-                write!(f, "periodic compaction revision={revision} compact-period={}ms", period.as_millis())
-            }
-            Retention::Revisions { kept, .. } => {
-                write!(f, "revision compaction revision={revision} revision-compaction-retention={kept}")
-            }
+fn compaction([periodic, revisions]: [&'static str; 2], revision: i64, retention: Retention) -> Line {
+    match retention {
+        Retention::Period(period) => Line::new(periodic)
+            .with("revision", revision)
+            .with("compact-period", format!("{}ms", period.as_millis())),
+        Retention::Revisions { kept, .. } => {
+            Line::new(revisions).with("revision", revision).with("revision-compaction-retention", kept)
         }
     }
 }
 
-fn write_ids(f: &mut fmt::Formatter<'_>, name: &str, ids: &[MemberId]) -> fmt::Result {
-    write!(f, "{name}=(")?;
-    for (at, id) in ids.iter().enumerate() {
-        write!(f, "{}{id}", if at > 0 { " " } else { "" })?;
+struct Ids<'a>(&'a [MemberId]);
+
+impl fmt::Display for Ids<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().enumerate().try_for_each(|(at, id)| write!(f, "{}{id}", if at > 0 { " " } else { "" }))
     }
-    f.write_str(")")
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Input, Limits, Moment, SeededBug, SeededBugs, Span, View,
+    Input, Limits, Line, Moment, SeededBug, SeededBugs, Span, View,
     checkpoint::{Image, LogPosition, Summing, Sums, snap},
     store::StoredValue,
     wal::{SegmentName, obsolete_segments},
@@ -105,7 +105,7 @@ impl<R: Runtime> CheckpointWriter<R> {
                 }
                 self.rt.log(
                     Level::Warn,
-                    format_args!("failed to save snapshot snapshot-index={index} error=\"{error}\""),
+                    Line::new("failed to save snapshot").with("snapshot-index", index).text("error", &error),
                 );
                 // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
                 // write it again.
@@ -279,14 +279,14 @@ impl<R: Runtime> CheckpointWriter<R> {
         for segment in obsolete_segments(&segments, upto) {
             let name = path(*segment);
             if self.remove(&name).await {
-                self.rt.log(Level::Info, format_args!("purged path={name}"));
+                self.rt.log(Level::Info, Line::new("purged").with("path", name));
             }
         }
     }
 
     async fn list(&self, folder: &str) -> Vec<String> {
         self.rt.disk().list(folder).await.unwrap_or_else(|error| {
-            self.rt.log(Level::Warn, format_args!("listing {folder}: {error}"));
+            self.rt.log(Level::Warn, Line::formatted(format_args!("listing {folder}: {error}")));
             Vec::new()
         })
     }
@@ -297,7 +297,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             Ok(()) => true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => {
-                self.rt.log(Level::Warn, format_args!("removing {name}: {error}"));
+                self.rt.log(Level::Warn, Line::formatted(format_args!("removing {name}: {error}")));
                 false
             }
         }

@@ -7,7 +7,7 @@ mod lagging;
 
 use crate::{CallFailed, Fault, Level, Net, Node, PeerAnswer, PeerCall, Runtime};
 use detcd_core::{
-    ClientError, Config, MemberId, Moment, SeededBug, StateUpdate,
+    ClientError, Config, Line, MemberId, Moment, SeededBug, StateUpdate,
     corruption::{Finding, PeerState, find_corrupt},
 };
 use detcd_proto::etcdserverpb::{
@@ -77,36 +77,37 @@ async fn check_while_leading<R: Runtime>(node: &Node<R>) {
 /// An error means that this member must not serve.
 async fn at_start<R: Runtime>(node: &Node<R>) -> Result<(), Fault> {
     let (rt, name) = (&node.0.rt, &node.config().me.name);
-    rt.log(Level::Info, format_args!("starting initial corruption check"));
+    rt.log(Level::Info, Line::new("starting initial corruption check"));
     let finding = match compare(node, &node.latest()).await {
         Ok(finding) => finding,
         Err(error) => {
-            rt.log(Level::Warn, format_args!("initial corruption check failed error=\"{error}\""));
+            rt.log(Level::Warn, Line::new("initial corruption check failed").text("error", error));
             return Ok(());
         }
     };
     let me = node.config().me.id;
     match finding {
         Finding::Equal => {
-            rt.log(Level::Info, format_args!("initial corruption checking passed; no corruption"));
+            rt.log(Level::Info, Line::new("initial corruption checking passed; no corruption"));
             Ok(())
         }
         Finding::Open => {
             rt.log(
                 Level::Info,
-                format_args!("initial corruption checking found nothing; not all members answered"),
+                Line::new("initial corruption checking found nothing; not all members answered"),
             );
             Ok(())
         }
         // This member may be right. The leader repeats the check.
         Finding::Unsure => {
             let line = "found data inconsistency with a peer, and not all members answered";
-            rt.log(Level::Warn, format_args!("{line}"));
+            rt.log(Level::Warn, Line::new(line));
             Ok(())
         }
         // The leader finds the same and raises the alarm.
         Finding::Differ(members) if !members.contains(&me) => {
-            rt.log(Level::Warn, format_args!("found data inconsistency of peers members={}", list(&members)));
+            let line = Line::new("found data inconsistency of peers").with("members", list(&members));
+            rt.log(Level::Warn, line);
             Ok(())
         }
         Finding::Differ(_) | Finding::Split => {
@@ -123,7 +124,7 @@ async fn at_start<R: Runtime>(node: &Node<R>) -> Result<(), Fault> {
 async fn compare_compactions<R: Runtime>(node: &Node<R>, verified: &mut i64) {
     let (rt, update) = (&node.0.rt, node.latest());
     let hashes = update.view.keyspace.compaction_hashes();
-    let mut checked = 0;
+    let mut checked = 0_u64;
     for hash in hashes.iter().rev().filter(|hash| hash.hash_revision > *verified) {
         checked += 1;
         let keyspace = &update.view.keyspace;
@@ -153,21 +154,21 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified: &mut i64) {
         break;
     }
     if checked > 0 {
-        let line = format_args!("finished compaction hash check number-of-hashes-checked={checked}");
+        let line = Line::new("finished compaction hash check").with("number-of-hashes-checked", checked);
         rt.log(Level::Info, line);
     }
 }
 
 async fn compare_all<R: Runtime>(node: &Node<R>) {
     let rt = &node.0.rt;
-    rt.log(Level::Info, format_args!("starting periodic corruption check"));
+    rt.log(Level::Info, Line::new("starting periodic corruption check"));
     match compare(node, &node.latest()).await {
         Ok(finding) => raise(node, finding).await,
         Err(error) => {
-            rt.log(Level::Warn, format_args!("periodic corruption check failed error=\"{error}\""));
+            rt.log(Level::Warn, Line::new("periodic corruption check failed").text("error", error));
         }
     }
-    rt.log(Level::Info, format_args!("finished peer corruption check"));
+    rt.log(Level::Info, Line::new("finished peer corruption check"));
 }
 
 /// Compares the whole keyspace of `update`.
@@ -257,10 +258,8 @@ async fn raise<R: Runtime>(node: &Node<R>, finding: Finding) {
         }
         let member = update.view.members.iter().find(|member| member.id == id);
         let url = member.map(|member| member.peer_urls.join(",")).unwrap_or_default();
-        node.0.rt.log(
-            Level::Error,
-            format_args!("found data inconsistency with peers member={id}: {}", advice(id, &url)),
-        );
+        let line = Line::new("found data inconsistency with peers").with("member", id);
+        node.0.rt.log(Level::Error, line.text("advice", advice(id, &url)));
         let alarm = Some(AlarmRequest {
             action: AlarmAction::Activate.into(),
             member_id: id.0,

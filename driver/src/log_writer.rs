@@ -3,7 +3,7 @@
 //! A failed write or sync is never retried, except when the disk is full.
 use crate::{Disk, Fault, File, Level, Runtime, latch::Latch, mailbox::Mailbox, meters::Meters};
 use bytes::Bytes;
-use detcd_core::{Input, SeededBug, SeededBugs, Span, wal::SegmentName};
+use detcd_core::{Input, Line, SeededBug, SeededBugs, Span, wal::SegmentName};
 use std::{io, sync::Arc};
 
 /// Relative to the data directory, as in etcd.
@@ -80,7 +80,7 @@ pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<Open<<R::Dis
                         if reminded.is_none_or(|reminded| rt.now() - reminded >= REMINDER) {
                             reminded = Some(rt.now());
                             let line = "the log waits for space; free some, and the member goes on by itself";
-                            rt.log(Level::Error, format_args!("{line} error=\"{error}\""));
+                            rt.log(Level::Error, Line::new(line).text("error", &error));
                         }
                         if writer.stopping.is_open() {
                             // No client was told that this write is durable.
@@ -97,7 +97,7 @@ pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<Open<<R::Dis
             writer.meters.wal_begun_ns.set(0);
             if reminded.is_some() {
                 writer.meters.wal_full.set(0);
-                rt.log(Level::Info, format_args!("there is space for the log again"));
+                rt.log(Level::Info, Line::new("there is space for the log again"));
             }
             inbox.push_completion(Input::Persisted { upto });
         }

@@ -12,6 +12,9 @@ use std::{
     },
 };
 
+/// Members whose snapshots are counted by themselves, in both directions together.
+const SNAPSHOT_PEERS_MAX: usize = 1024;
+
 /// A counter. Where noted, a gauge.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
@@ -310,6 +313,9 @@ impl Meters {
             inflight: Count::default(),
             durations: Histogram::new(Span::millis(100), 10),
         };
+        // A stranger can announce snapshots in the names of members that do not exist.
+        let is_counted = all.len() < SNAPSHOT_PEERS_MAX || all.contains_key(&(direction, peer));
+        let peer = if is_counted { peer } else { MemberId(0) };
         all.entry((direction, peer)).or_insert_with(|| Arc::new(fresh())).clone()
     }
 

@@ -21,7 +21,7 @@ use crate::{
     watch_hubs::{self, HubTurns, WatchHubs},
 };
 use detcd_core::{
-    ClientError, Config, Effect, Effects, Input, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
+    ClientError, Config, Effect, Effects, Input, Line, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
     SeededBug, Span, StateUpdate, auth::Principal, state::tally, watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
@@ -358,16 +358,16 @@ impl<R: Runtime> Node<R> {
         let (rt, update, me) = (&self.0.rt, self.latest(), self.0.config.me.id);
         let others = update.view.members.iter().any(|member| !member.is_learner && member.id != me);
         if update.raft_status.leader != Some(me) {
-            rt.announce(format_args!("skipped leadership transfer; local server is not leader"));
+            rt.announce(Line::new("skipped leadership transfer; local server is not leader"));
         } else if !others {
-            rt.announce(format_args!("skipped leadership transfer for single voting member cluster"));
+            rt.announce(Line::new("skipped leadership transfer for single voting member cluster"));
         } else if !self.0.expelled.is_open() {
             // The other members would ignore a removed member.
             let order = Order::TransferLeadership { to: None };
             match self.0.pending.ask_closed(|ticket| Input::Admin { ticket, order }).await {
-                Ok(_) => rt.announce(format_args!("leadership transfer finished")),
+                Ok(_) => rt.announce(Line::new("leadership transfer finished")),
                 Err(error) => {
-                    rt.log(Level::Warn, format_args!("leadership transfer failed error=\"{error}\""))
+                    rt.log(Level::Warn, Line::new("leadership transfer failed").text("error", error))
                 }
             }
         }

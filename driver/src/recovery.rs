@@ -12,7 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    ClusterId, Config, MemberId, SeededBug,
+    ClusterId, Config, Line, MemberId, SeededBug,
     checkpoint::{
         Loaded, Sums,
         choose::{Backend, Candidate, Choice, Folder, ReadError, choose, lost_tail},
@@ -75,13 +75,14 @@ pub async fn recover<R: Runtime>(
     if tail.extra_bytes > 0 && !config.bugs.has(SeededBug::WalTailNotZeroed) {
         // A record appended after the torn one could not be read back.
         if tail.torn {
-            rt.log(Level::Warn, format_args!("repairing path={name} good-bytes={}", tail.good_bytes));
+            let line = Line::new("repairing").with("path", name.as_str()).with("good-bytes", tail.good_bytes);
+            rt.log(Level::Warn, line);
             keep_broken(rt, &name, &end, broken.contains(&last)).await;
         }
         open.file.truncate(tail.good_bytes).await.map_err(trouble("cutting", &name))?;
         open.length = tail.good_bytes;
         if tail.torn {
-            rt.log(Level::Info, format_args!("repaired path={name}"));
+            rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
         }
     }
     // The log may contain records that were read back but never synced: the process can die while the machine stays
@@ -117,7 +118,9 @@ async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: 
         // A full disk must not keep the member from starting.
         rt.log(
             Level::Warn,
-            format_args!("failed to keep a copy of the segment path={aside} error=\"{error}\""),
+            Line::new("failed to keep a copy of the segment")
+                .with("path", aside.as_str())
+                .text("error", error),
         );
         // It may not even exist.
         rt.disk().remove(&aside).await.ok();
@@ -154,7 +157,10 @@ async fn load_checkpoint<R: Runtime>(
         let (choice, rejected) = choose(&folder, log, config.force_new_cluster);
         for (candidate, why) in rejected.into_iter().skip(reasons.len()) {
             let path = image_path(candidate);
-            rt.log(Level::Warn, format_args!("failed to read a snap file path={path} error=\"{why}\""));
+            rt.log(
+                Level::Warn,
+                Line::new("failed to read a snap file").with("path", path).text("error", &why),
+            );
             reasons.push(why);
         }
         match choice {
@@ -178,26 +184,25 @@ async fn load_checkpoint<R: Runtime>(
                 let index = start.index;
                 rt.log(
                     Level::Info,
-                    format_args!(
-                        "recovered store from snapshot{instead} snapshot-index={index} snapshot-size={bytes}"
-                    ),
+                    Line::formatted(format_args!("recovered store from snapshot{instead}"))
+                        .with("snapshot-index", index)
+                        .with("snapshot-size", bytes),
                 );
                 break false;
             }
             Choice::Log => {
                 if !reasons.is_empty() {
-                    rt.log(Level::Info, format_args!("reading the log from its beginning instead"));
+                    rt.log(Level::Info, Line::new("reading the log from its beginning instead"));
                 }
                 break false;
             }
             Choice::Leader(damage) => {
                 reasons.push(damage.to_string());
-                let line = format_args!(
+                let line = Line::new(
                     "getting everything from the leader instead; if no other member is left, `etcdutl salvage` saves what \
-                     this one still has error=\"{}\"",
-                    reasons.join("; ")
+                     this one still has",
                 );
-                rt.log(Level::Error, line);
+                rt.log(Level::Error, line.text("error", reasons.join("; ")));
                 break true;
             }
             Choice::Nothing(damage) => {
@@ -219,7 +224,7 @@ async fn load_checkpoint<R: Runtime>(
             if broken.contains(&index) {
                 let aside = files::broken(&path);
                 rt.disk().rename(&path, &aside).await.map_err(trouble("renaming", &path))?;
-                rt.log(Level::Warn, format_args!("renamed corrupted snapshot file path={aside}"));
+                rt.log(Level::Warn, Line::new("renamed corrupted snapshot file").with("path", aside));
             } else if log.starts().all(|start| start.index != index) {
                 remove(rt, &path).await?;
             }

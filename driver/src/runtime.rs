@@ -6,7 +6,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Member, MemberId, Moment,
+    Line, Member, MemberId, Moment,
     checkpoint::{Beginning, Sums},
     raft,
 };
@@ -52,9 +52,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
     fn disk(&self) -> &Self::Disk;
     fn net(&self) -> &Self::Net;
-    fn log(&self, level: Level, line: std::fmt::Arguments<'_>);
+    fn log(&self, level: Level, line: Line);
     /// A log line that etcd prints and scripts wait for. Simulated runs do not record it.
-    fn announce(&self, _line: std::fmt::Arguments<'_>) {}
+    fn announce(&self, _line: Line) {}
     /// Notes when steps of the current call ended. Called on the task that serves the call, for logs and traces only.
     fn note_steps(&self, _ended: &[(Step, Moment)]) {}
     /// Whether a checker wants every step of Raft. Asked once, at the start.

@@ -1,6 +1,6 @@
 //! Logs the notes of the core and counts some of them.
 use crate::{Level, Runtime, meters::Meters};
-use detcd_core::{MemberId, Note, Span, View, version::SERVER};
+use detcd_core::{Line, MemberId, Note, Span, View, version::SERVER};
 
 pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::LeaderChanged { leader: Some(_), .. } = note {
@@ -13,35 +13,34 @@ pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::ClusterVersion { version } = note {
         meters.cluster_versions.note(version.clone());
     }
-    rt.log(level(note), format_args!("{note}"));
+    rt.log(level(note), note.line());
 }
 
 /// Logs a new leader in the words of etcd's Raft library, which scripts wait for.
 pub fn announce_leader<R: Runtime>(rt: &R, me: MemberId, leader: MemberId, term: u64) {
-    rt.announce(format_args!("raft.node: {me} elected leader {leader} at term {term}"));
+    rt.announce(Line::formatted(format_args!("raft.node: {me} elected leader {leader} at term {term}")));
 }
 
 /// Logs a change of the cluster version in etcd's words, which scripts wait for. `view` is the state before the
 /// change.
 pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
     match &view.cluster_version {
-        Some(from) => rt.announce(format_args!("updated cluster version from={from} to={version}")),
-        None => rt.announce(format_args!("set initial cluster version cluster-version={version}")),
+        Some(from) => {
+            rt.announce(Line::new("updated cluster version").with("from", &from[..]).with("to", version));
+        }
+        None => rt.announce(Line::new("set initial cluster version").with("cluster-version", version)),
     }
     if view.downgrade.as_ref().is_some_and(|target| *target.as_str() == *version) {
-        rt.announce(format_args!(
-            "The server is ready to downgrade target-version={version} server-version={SERVER}"
-        ));
+        let line = Line::new("The server is ready to downgrade");
+        rt.announce(line.with("target-version", version).with("server-version", SERVER.to_string()));
     }
 }
 
 /// In etcd's words.
 pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
-    let (took, expected) = (took.as_millis(), expected.as_millis());
-    rt.log(
-        Level::Warn,
-        format_args!("apply request took too long took={took}ms expected-duration={expected}ms"),
-    );
+    let millis = |span: Span| format!("{}ms", span.as_millis());
+    let line = Line::new("apply request took too long");
+    rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
 }
 
 fn level(note: &Note) -> Level {

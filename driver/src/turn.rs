@@ -3,7 +3,7 @@ use crate::{
     Runtime, effect_executor::EffectExecutor, mailbox::Mailbox, pending_requests::Turn, recorder::Recorder,
     telemetry,
 };
-use detcd_core::{Effects, Input, Moment, Replica, Ticket, state::Tally};
+use detcd_core::{Effects, Input, Line, Moment, Replica, Ticket, state::Tally};
 use std::{
     iter, mem,
     sync::Arc,
@@ -74,10 +74,9 @@ impl<R: Runtime> Turns<R> {
         if is_compacted
             && let Some(done) = self.executor.latest_state.latest().view.keyspace.compaction_hashes().last()
         {
-            self.executor.rt.announce(format_args!(
-                "finished scheduled compaction compact-revision={} hash={}",
-                done.hash_revision, done.hash
-            ));
+            let line = Line::new("finished scheduled compaction");
+            let line = line.with("compact-revision", done.hash_revision).with("hash", u64::from(done.hash));
+            self.executor.rt.announce(line);
         }
     }
 

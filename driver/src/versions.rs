@@ -1,7 +1,7 @@
 //! Agrees on the cluster version: while this member leads, it asks the other members for their server versions.
 use crate::{Fault, Net, Node, PeerAnswer, PeerCall, Runtime, mailbox::Mailbox};
 use detcd_core::{
-    Member, MemberId, Moment, Span, View,
+    Line, Member, MemberId, Moment, Span, View,
     version::{self, Version},
 };
 use detcd_proto::{
@@ -104,7 +104,9 @@ async fn wanted<R: Runtime>(node: &Node<R>, checks_downgrade: bool) -> Vec<Inter
     if let Some(target) =
         target.filter(|_| requests.iter().any(|request| request.downgrade_info_set.is_some()))
     {
-        node.0.rt.announce(format_args!("the cluster has been downgraded cluster-version={target}"));
+        node.0.rt.announce(
+            Line::new("the cluster has been downgraded").with("cluster-version", target.to_string()),
+        );
     }
     requests
 }

@@ -8,10 +8,9 @@ use crate::{
     world::{Life, Serve, Stop, TransferLeadership, World, WorldHandle},
 };
 use bytes::Bytes;
-use detcd_core::{Moment, raft::trace::Step};
+use detcd_core::{Line, Moment, raft::trace::Step};
 use detcd_driver::{Fault, Level, Runtime, recorder::Recording};
 use std::{
-    fmt,
     future::{Future, pending},
     pin::Pin,
     sync::Arc,
@@ -149,8 +148,7 @@ impl Runtime for Sim {
         &self.net
     }
 
-    fn log(&self, level: Level, line: fmt::Arguments<'_>) {
-        // Formatted outside the lock: the arguments may run any code.
+    fn log(&self, level: Level, line: Line) {
         let line = format!("{level:?} {line}");
         self.handle.enter(|world| {
             if world.is_alive(&self.life) {

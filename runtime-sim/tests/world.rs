@@ -1,6 +1,6 @@
 //! The simulated world, with members that only write, count and send messages.
 use bytes::Bytes;
-use detcd_core::{Member, MemberId, Moment, Span};
+use detcd_core::{Line, Member, MemberId, Moment, Span};
 use detcd_driver::{Arrival, Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, Versions};
 use detcd_proto::raftpb;
 use detcd_runtime_sim::{
@@ -40,12 +40,19 @@ async fn chatter(sim: Sim) -> Result<(), detcd_driver::Fault> {
     sim.spawn("listen", async move {
         loop {
             match listener.net().recv().await {
-                Arrival::Message(message) => {
-                    listener.log(Level::Debug, format_args!("heard {} {}", message.from, message.index))
+                Arrival::Message(message) => listener.log(
+                    Level::Debug,
+                    Line::formatted(format_args!("heard {} {}", message.from, message.index)),
+                ),
+                Arrival::Linked(peer) => {
+                    listener.log(Level::Info, Line::formatted(format_args!("linked {peer}")))
                 }
-                Arrival::Linked(peer) => listener.log(Level::Info, format_args!("linked {peer}")),
-                Arrival::Lost(peer) => listener.log(Level::Info, format_args!("lost {peer}")),
-                Arrival::Expelled(by) => listener.log(Level::Info, format_args!("expelled by {by}")),
+                Arrival::Lost(peer) => {
+                    listener.log(Level::Info, Line::formatted(format_args!("lost {peer}")))
+                }
+                Arrival::Expelled(by) => {
+                    listener.log(Level::Info, Line::formatted(format_args!("expelled by {by}")))
+                }
             }
         }
     });

@@ -12,7 +12,7 @@ pub mod generated;
 pub mod grpc;
 pub mod http;
 pub mod jwt;
-mod log;
+pub mod log;
 pub mod net;
 pub mod observe;
 mod passwords;

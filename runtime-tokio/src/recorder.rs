@@ -6,11 +6,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-use crate::log::log;
-use detcd_driver::{
-    Level,
-    recorder::{Demand, Recording, Sink, Work},
-};
+use detcd_driver::recorder::{Demand, Recording, Sink, Work};
 use files::Files;
 use std::{
     io, mem,
@@ -147,7 +143,7 @@ impl Shared {
 
     fn end(&self, why: std::fmt::Arguments<'_>) {
         if self.demand.swap(NOTHING, Ordering::Relaxed) != NOTHING {
-            log(Level::Error, format_args!("the recording has ended; the member continues error=\"{why}\""));
+            tracing::error!(error = why.to_string(), "the recording has ended; the member continues");
         }
     }
 

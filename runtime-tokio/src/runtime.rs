@@ -2,7 +2,7 @@
 use crate::{
     clock::{self, Clock},
     disk::DataDir,
-    log::{fatal, log},
+    log::{fatal, log_line},
     net::Net,
     passwords::Hashers,
     recorder::Recorder,
@@ -10,9 +10,9 @@ use crate::{
     threads::{self, Reactors},
 };
 use bytes::Bytes;
-use detcd_core::Moment;
+use detcd_core::{Line, Moment};
 use detcd_driver::{Fault, Level, Runtime, Step, recorder::Recording};
-use std::{fmt, future::Future, hash::BuildHasher as _, sync::Arc};
+use std::{future::Future, hash::BuildHasher as _, sync::Arc};
 
 /// Clock, disk, network and threads. Cheap to clone.
 #[derive(Clone)]
@@ -107,12 +107,12 @@ impl Runtime for Tokio {
         &self.0.net
     }
 
-    fn log(&self, level: Level, line: fmt::Arguments<'_>) {
-        log(level, line);
+    fn log(&self, level: Level, line: Line) {
+        log_line(level, &line);
     }
 
-    fn announce(&self, line: fmt::Arguments<'_>) {
-        tracing::info!("{line}");
+    fn announce(&self, line: Line) {
+        log_line(Level::Info, &line);
     }
 
     fn recording(&self) -> Option<Recording> {

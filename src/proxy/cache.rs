@@ -16,12 +16,14 @@ use super::caller::Caller;
 
 /// Maximum number of responses, as in etcd.
 const ENTRIES_MAX: usize = 2048;
-/// Maximum size of all responses with their requests, and of one, in bytes.
+/// Maximum size of all responses with their callers and requests, and of one, in bytes.
 const BYTES_MAX: usize = 64 << 20;
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 const AGE_MAX: Duration = Duration::from_secs(5);
 /// Number of writes that are remembered, since an older response can arrive after them.
 const WRITES_MAX: usize = 64;
+/// A write of longer keys is remembered as one of all keys.
+const WRITTEN_BYTES_MAX: usize = 4096;
 
 /// Users do not share responses: each has permissions of its own.
 type Key = (Caller, Bytes);
@@ -88,7 +90,8 @@ impl Cache {
         let is_current = request.revision > 0 || self.is_current(&range, revision);
         let key = key(caller, request);
         // Small pairs take more memory than their encoding.
-        let bytes = key.1.len() + response.encoded_len() + size_of_val(&response.kvs[..]);
+        let kvs = response.encoded_len() + size_of_val(&response.kvs[..]);
+        let bytes = key.0.len() + key.1.len() + range.start.len() + end_len(&range) + kvs;
         if !is_current || bytes > ENTRY_BYTES_MAX {
             return;
         }
@@ -130,6 +133,10 @@ impl Cache {
             !is_changed
         });
         if let Some(revision) = revision {
+            let range = match range.start.len() + end_len(&range) {
+                0..=WRITTEN_BYTES_MAX => copied(&range),
+                _ => KeyRange::all(),
+            };
             self.writes.push_back((range, revision));
             if self.writes.len() > WRITES_MAX
                 && let Some((_, revision)) = self.writes.pop_front()
@@ -142,6 +149,22 @@ impl Cache {
     pub fn compacted(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
     }
+}
+
+fn end_len(range: &KeyRange) -> usize {
+    match &range.end {
+        End::Single | End::Open => 0,
+        End::Before(end) => end.len(),
+    }
+}
+
+/// The same range without the buffer of the request that named it.
+fn copied(range: &KeyRange) -> KeyRange {
+    let end = match &range.end {
+        End::Before(end) => End::Before(Bytes::copy_from_slice(end)),
+        other => other.clone(),
+    };
+    KeyRange { start: Bytes::copy_from_slice(&range.start), end }
 }
 
 fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
@@ -229,9 +252,16 @@ mod tests {
         }
         assert_eq!((cache.len(), cache.by_use.len()), (127, 127));
         assert!(cache.get(&caller, &numbered(199)) != Found::Nothing);
+        let mut metadata = tonic::metadata::MetadataMap::new();
+        metadata.insert("token", "t".repeat(ENTRY_BYTES_MAX).parse().unwrap());
+        let talkative = Caller::of(&metadata);
+        cache.add(&talkative, &numbered(0), &response(1));
+        assert_eq!(cache.get(&talkative, &numbered(0)), Found::Nothing, "tokens count");
         cache.entries.values_mut().for_each(|entry| entry.added -= AGE_MAX);
         assert_eq!(cache.get(&caller, &numbered(199)), Found::Nothing);
         cache.written(KeyRange::all(), None);
         assert_eq!((cache.len(), cache.bytes), (0, 0));
+        cache.written(KeyRange::single(vec![0; WRITTEN_BYTES_MAX + 1].into()), Some(9));
+        assert_eq!(cache.writes.back(), Some(&(KeyRange::all(), 9)));
     }
 }

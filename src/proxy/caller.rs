@@ -21,11 +21,18 @@ pub struct Caller {
 impl Caller {
     pub fn of(metadata: &MetadataMap) -> Caller {
         let headers: &HeaderMap = metadata.as_ref();
+        // A clone would keep the buffer with all headers of the call in memory.
+        let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
         Caller {
-            token: headers.get(TOKEN).cloned(),
-            authorization: headers.get(header::AUTHORIZATION).cloned(),
+            token: headers.get(TOKEN).and_then(copy),
+            authorization: headers.get(header::AUTHORIZATION).and_then(copy),
             wants_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
         }
+    }
+
+    /// The size of the credentials in bytes.
+    pub fn len(&self) -> usize {
+        [&self.token, &self.authorization].into_iter().flatten().map(HeaderValue::len).sum()
     }
 
     /// A request of the proxy on behalf of this caller.

@@ -38,12 +38,12 @@ struct Renewal {
 pub struct KeepAlives {
     upstream: Arc<Upstream>,
     /// The streams that clients use now.
-    streams: Mutex<BTreeMap<Caller, WeakUnboundedSender<Renewal>>>,
+    streams: Arc<Mutex<BTreeMap<Caller, WeakUnboundedSender<Renewal>>>>,
 }
 
 impl KeepAlives {
     pub fn new(upstream: Arc<Upstream>) -> KeepAlives {
-        KeepAlives { upstream, streams: Mutex::default() }
+        KeepAlives { upstream, streams: Arc::default() }
     }
 
     /// The shared stream of this caller, which ends when its last client has gone.
@@ -52,9 +52,14 @@ impl KeepAlives {
         if let Some(open) = streams.get(&caller).and_then(WeakUnboundedSender::upgrade) {
             return open;
         }
-        streams.retain(|_, stream| stream.strong_count() > 0);
         let (sender, renewals) = unbounded_channel();
-        tokio::spawn(renew(self.upstream.clone(), caller.clone(), renewals));
+        let renewing = renew(self.upstream.clone(), caller.clone(), renewals);
+        let all = self.streams.clone();
+        tokio::spawn(async move {
+            renewing.await;
+            let mut all = all.lock().expect("nothing panics while it holds this lock");
+            all.retain(|_, stream| stream.strong_count() > 0);
+        });
         streams.insert(caller, sender.downgrade());
         sender
     }

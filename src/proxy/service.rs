@@ -56,7 +56,7 @@ impl Respond for Service {
                 let remote = client.address.map(|address| address.to_string());
                 // A call that fails later has its status in the trailers.
                 let code = response.headers().get("grpc-status").and_then(|code| code.to_str().ok());
-                tracing::info!(remote, "time spent" = ?start.elapsed(), "grpc-status" = code, "call of {path}");
+                tracing::info!(remote, path, "time spent" = ?start.elapsed(), "grpc-status" = code, "finished call");
             }
             response
         })

@@ -261,7 +261,7 @@ fn an_unhealthy_member_reports_the_reason() {
     for line in [
         "/health fails: ALARM CORRUPT",
         "health check data_corruption fails: alarm activated: CORRUPT",
-        "/readyz has no check \\\"weather\\\" to exclude",
+        "\"missing-health-checks\":\"\\\"weather\\\"\"",
     ] {
         assert!(log.contains(line), "{line}: {log}");
     }

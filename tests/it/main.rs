@@ -32,6 +32,7 @@ mod settings;
 mod single_member;
 mod snapshots;
 mod sockets;
+mod strangers;
 mod support;
 mod tls;
 mod tools;

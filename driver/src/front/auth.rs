@@ -3,7 +3,7 @@
 use super::answer;
 use crate::{Level, Node, Runtime};
 use detcd_core::{
-    ClientError,
+    ClientError, Line,
     auth::{Principal, base64},
 };
 use detcd_proto::etcdserverpb::{
@@ -21,6 +21,12 @@ use detcd_proto::etcdserverpb::{
 
 /// bcrypt ignores further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
+
+/// The part of a password that bcrypt looks at, up to the end of a letter.
+fn hashed_part(password: &str) -> String {
+    let end = (PASSWORD_BYTES_MAX..password.len()).find(|end| password.is_char_boundary(*end));
+    end.and_then(|end| password.get(..end)).unwrap_or(password).to_string()
+}
 
 macro_rules! through_the_log {
     ($($method:ident($arm:ident: $request:ident) -> $reply:ident($response:ident);)*) => {
@@ -101,6 +107,8 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.read_point().await?;
         let AuthenticateRequest { name, password } = request;
+        // The rest would wait in memory with others for its hash.
+        let password = hashed_part(&password);
         loop {
             let revision = self.check_password(&name, &password).await?;
             let simple_token = self.0.credentials.token_prefix(|| self.0.rt.secret());
@@ -133,7 +141,20 @@ impl<R: Runtime> Node<R> {
         if is_right {
             return Ok(auth.revision());
         }
-        self.0.rt.log(Level::Warn, format_args!("invalid authentication was requested user={name:?}"));
+        self.0.rt.log(Level::Warn, Line::new("invalid authentication was requested").text("user", name));
         Err(ClientError::AuthFailed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_hashed_part_of_a_password_is_held() {
+        let held = |letter: &str, count: usize| hashed_part(&letter.repeat(count)).len();
+        assert_eq!([held("p", 8), held("p", 72), held("p", 1 << 20)], [8, 72, 72]);
+        assert_eq!([held("pé", 24), held("pé", 1 << 20)], [72, 72]);
+        assert_eq!(hashed_part(&format!("p{}", "é".repeat(99))).len(), 73);
     }
 }

@@ -3,7 +3,7 @@ use super::in_slices;
 use crate::{Level, Node, Runtime};
 use bytes::{Buf, Bytes};
 use detcd_core::{
-    ClientError, Moment,
+    ClientError, Line, Moment,
     checkpoint::{Image, Planning},
 };
 use detcd_proto::etcdserverpb::SnapshotResponse;
@@ -41,9 +41,9 @@ impl<R: Runtime> Node<R> {
         let total = image.len();
         self.0.rt.log(
             Level::Info,
-            format_args!(
-                "sending database snapshot to client total-bytes={total} storage-version={version:?}"
-            ),
+            Line::new("sending database snapshot to client")
+                .with("total-bytes", total)
+                .text("storage-version", &version),
         );
         Ok(SnapshotPieces {
             node: self.clone(),
@@ -80,17 +80,15 @@ impl<R: Runtime> SnapshotPieces<R> {
         let rt = &self.node.0.rt;
         rt.log(
             Level::Info,
-            format_args!("sending database sha256 checksum to client total-bytes={}", self.total),
+            Line::new("sending database sha256 checksum to client").with("total-bytes", self.total),
         );
         let took = rt.now() - self.begun;
         self.node.0.meters.snapshot.observe(took);
         rt.log(
             Level::Info,
-            format_args!(
-                "successfully sent database snapshot to client total-bytes={} took-ms={}",
-                self.total,
-                took.as_nanos() / 1_000_000
-            ),
+            Line::new("successfully sent database snapshot to client")
+                .with("total-bytes", self.total)
+                .with("took-ms", took.as_millis()),
         );
         let sum = self.digest.take()?.finalize();
         piece(Bytes::copy_from_slice(&sum), 0, &self.version)

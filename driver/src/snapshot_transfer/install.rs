@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Input, SeededBugs, View,
+    Input, Line, SeededBugs, View,
     checkpoint::{LogPosition, snap},
     replica::Restored,
 };
@@ -58,7 +58,9 @@ impl<R: Runtime> Installer<R> {
             Err(why) => {
                 self.rt.log(
                     Level::Warn,
-                    format_args!("failed to apply snapshot incoming-snapshot-index={index} error=\"{why}\""),
+                    Line::new("failed to apply snapshot")
+                        .with("incoming-snapshot-index", index)
+                        .text("error", why),
                 );
                 Err(format!("failed to process raft message ({why})"))
             }

@@ -9,7 +9,7 @@ use crate::{
     pipe::{Broken, PipeOut},
 };
 use detcd_core::{
-    Input, MemberId, Span,
+    Input, Line, MemberId, Span,
     checkpoint::{Beginning, Summing, Sums},
 };
 use detcd_proto::raftpb::Message;
@@ -152,12 +152,12 @@ impl<R: Runtime> Receiver<R> {
             return ack.send(Err("the message speaks of no snapshot".to_string())).await;
         };
         let id = (snapshot.metadata.term, snapshot.metadata.index);
-        let (from, index, begun) = (MemberId(message.from), id.1, self.rt.now());
+        let (from, begun) = (MemberId(message.from), self.rt.now());
         let Some((number, aborted, partial)) = self.inbound_streams.begin(message.term, id) else {
             return ack.send(Err("a snapshot of a newer term came before".to_string())).await;
         };
-        let there = format!(" skipped-bytes={}", skipped.bytes);
-        self.log(Level::Info, "receiving database snapshot", &message, &there);
+        let line = self.line("receiving database snapshot", &message);
+        self.rt.log(Level::Info, line.with("skipped-bytes", skipped.bytes));
         let meter = self.meters.snapshots(Direction::From, from);
         meter.inflight.add(1);
         let mut summing = Summing::default();
@@ -176,8 +176,8 @@ impl<R: Runtime> Receiver<R> {
                 meter.durations.observe(self.rt.now() - begun);
                 let sums = summing.finish();
                 let bytes = sums.image_len();
-                let size = format!(" incoming-snapshot-size-bytes={bytes}");
-                self.log(Level::Info, "received and saved database snapshot", &message, &size);
+                let line = self.line("received and saved database snapshot", &message);
+                self.rt.log(Level::Info, line.with("incoming-snapshot-size-bytes", bytes));
                 self.received_snapshots.put(number, ReceivedSnapshot { bytes, sums, ack });
                 let message = Box::new(message);
                 return self.inbox.push_completion(Input::CheckpointArrived { from, message, draft: number });
@@ -192,8 +192,8 @@ impl<R: Runtime> Receiver<R> {
             Failed::Other(why) => (why, false),
         };
         self.inbound_streams.ended(number);
-        let error = format!(" incoming-snapshot-index={index} error=\"{why}\"");
-        self.log(Level::Warn, "failed to save incoming database snapshot", &message, &error);
+        let line = self.line("failed to save incoming database snapshot", &message);
+        self.rt.log(Level::Warn, line.text("error", &why));
         ack.send(Err(format!("failed to save KV snapshot ({why})"))).await;
         // The sender may still wait for room in the stream.
         drop(body);
@@ -272,14 +272,11 @@ impl<R: Runtime> Receiver<R> {
         self.rt.disk().remove(&temporary_path(number)).await.ok();
     }
 
-    fn log(&self, level: Level, what: &str, message: &Message, more: &str) {
+    fn line(&self, what: &'static str, message: &Message) -> Line {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-        self.rt.log(
-            level,
-            format_args!(
-                "{what} local-member-id={} remote-snapshot-sender-id={:x} incoming-snapshot-index={index}{more}",
-                self.me, message.from
-            ),
-        );
+        Line::new(what)
+            .with("local-member-id", self.me)
+            .with("remote-snapshot-sender-id", MemberId(message.from))
+            .with("incoming-snapshot-index", index)
     }
 }

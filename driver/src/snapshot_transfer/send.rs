@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Buf as _;
 use detcd_core::{
-    Input, Limits, MemberId, Shipment, Span,
+    Input, Limits, Line, MemberId, Shipment, Span,
     checkpoint::{Beginning, Sums, snap},
 };
 use detcd_proto::raftpb::{Message, Snapshot, SnapshotMetadata};
@@ -98,9 +98,10 @@ impl<R: Runtime> Sender<R> {
                 meter.durations.observe(self.rt.now() - begun);
                 self.rt.log(
                     Level::Info,
-                    format_args!(
-                        "sent database snapshot snapshot-index={index} remote-peer-id={to} bytes={bytes}"
-                    ),
+                    Line::new("sent database snapshot")
+                        .with("snapshot-index", index)
+                        .with("remote-peer-id", to)
+                        .with("bytes", bytes),
                 );
                 Shipment::Complete
             }
@@ -112,9 +113,10 @@ impl<R: Runtime> Sender<R> {
                 };
                 self.rt.log(
                     Level::Warn,
-                    format_args!(
-                        "failed to send database snapshot snapshot-index={index} remote-peer-id={to} error=\"{why}\""
-                    ),
+                    Line::new("failed to send database snapshot")
+                        .with("snapshot-index", index)
+                        .with("remote-peer-id", to)
+                        .text("error", &why),
                 );
                 shipment
             }
@@ -138,10 +140,11 @@ impl<R: Runtime> Sender<R> {
         let skipped = self.held_by(to, &asked, &sums, &mut image).await?;
         self.rt.log(
             Level::Info,
-            format_args!(
-                "sending database snapshot snapshot-index={index} remote-peer-id={to} bytes={bytes} skipped-bytes={}",
-                skipped.bytes
-            ),
+            Line::new("sending database snapshot")
+                .with("snapshot-index", index)
+                .with("remote-peer-id", to)
+                .with("bytes", bytes)
+                .with("skipped-bytes", skipped.bytes),
         );
         message.snapshot = Some(Snapshot { metadata: asked, ..snapshot });
 

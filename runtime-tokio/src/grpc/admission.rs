@@ -2,7 +2,7 @@
 use crate::Tokio;
 use detcd_core::ClientError;
 use detcd_driver::{Caller, Node};
-use http::{HeaderMap, HeaderName, header::AUTHORIZATION};
+use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use std::sync::Arc;
 
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -37,12 +37,18 @@ pub fn wants_leader(headers: &HeaderMap) -> bool {
 #[derive(Clone, Debug)]
 pub struct CommonName(pub Arc<str>);
 
-/// A token that is not text counts as an unknown one. A JSON gateway in front of this member shows its own certificate, so
+/// Longer tokens than any member gives. A stream holds the token until it ends.
+const TOKEN_BYTES_MAX: usize = 64 * 1024;
+
+/// A token that is not text counts as an unknown one, and so does a long one. A JSON gateway in front of this member shows its own certificate, so
 /// the name in it is not the user's.
 pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
     let token = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
-    let caller =
-        token.map_or_else(Caller::default, |token| Caller::with_token(token.to_str().unwrap_or_default()));
+    let text = |token: &HeaderValue| {
+        let text = token.to_str().ok().filter(|text| text.len() <= TOKEN_BYTES_MAX);
+        Caller::with_token(text.unwrap_or_default())
+    };
+    let caller = token.map_or_else(Caller::default, text);
     match common_name {
         Some(CommonName(name)) if !headers.contains_key(FROM_GATEWAY) => caller.with_name(name),
         _ => caller,
@@ -52,7 +58,6 @@ pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http::HeaderValue;
 
     #[test]
     fn a_gateways_certificate_names_no_user() {
@@ -63,5 +68,14 @@ mod tests {
         };
         assert!(shown(None).contains("root"));
         assert!(!shown(Some(FROM_GATEWAY)).contains("root"));
+    }
+
+    #[test]
+    fn only_tokens_of_usual_length_are_held() {
+        for (length, held) in [(TOKEN_BYTES_MAX, TOKEN_BYTES_MAX), (TOKEN_BYTES_MAX + 1, 0)] {
+            let token = HeaderValue::from_str(&"z".repeat(length)).unwrap();
+            let caller = caller(&HeaderMap::from_iter([(TOKEN, token)]), None);
+            assert_eq!(format!("{caller:?}").matches('z').count(), held);
+        }
     }
 }

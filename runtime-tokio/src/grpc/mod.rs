@@ -36,7 +36,7 @@ use crate::{
         v3electionpb::election_server::ElectionServer,
         v3lockpb::lock_server::LockServer,
     },
-    observe::{Observers, ServerAddress, audit::AuditLog},
+    observe::{Observers, audit::AuditLog},
     steps::{self, Steps},
     stop::Stopping,
 };
@@ -110,7 +110,7 @@ impl Services {
         Services { observers: Some(observers), ..self }
     }
 
-    /// Whether requests need a [`ServerAddress`].
+    /// Whether requests need a [`ServerAddress`](crate::observe::ServerAddress).
     pub fn is_traced(&self) -> bool {
         self.observers.as_ref().is_some_and(|observers| observers.tracer.is_some())
     }
@@ -157,8 +157,7 @@ impl Services {
     {
         let observed = self.observers.as_ref().and_then(|observers| {
             let (headers, extensions) = (request.headers(), request.extensions());
-            let server = extensions.get::<ServerAddress>().copied();
-            observers.begin(self.node_for(headers, extensions), remote, server, headers)
+            observers.begin(self.node_for(headers, extensions), remote, headers, extensions)
         });
         let is_observed = observed.is_some();
         let Some(call) = self.calls.begin(request.uri().path(), observed) else {

@@ -1,5 +1,5 @@
 //! `--host-whitelist`, which defends against DNS rebinding, and `--cors`.
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 
 /// `*` in a list allows everything.
 #[derive(Clone, Debug)]
@@ -12,16 +12,28 @@ fn lists(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|known| known == "*" || known == name)
 }
 
+/// The name in a `Host` header, split from the port as Go does it. A header that cannot be split is compared as it is.
+fn name(host: &str) -> &str {
+    let Some((name, _)) = host.rsplit_once(':') else { return host };
+    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let name = address.unwrap_or(name);
+    if name.contains(['[', ']']) || (address.is_none() && name.contains(':')) { host } else { name }
+}
+
 impl Access {
     /// Returns the request's host name if it is not allowed. DNS rebinding makes a browser send a foreign name.
-    pub fn rejected_host(&self, headers: &HeaderMap) -> Option<String> {
-        let host = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
-        let host = host.as_deref().unwrap_or_default();
-        let name = match host.rsplit_once(':') {
-            Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-            _ => host,
+    pub fn rejected_host<B>(&self, request: &Request<B>) -> Option<String> {
+        // A whole URL in the request line overrides the header.
+        let mut hosts = request.headers().get_all(header::HOST).iter();
+        let host = match (request.uri().authority(), hosts.next()) {
+            (Some(authority), _) => authority.as_str().into(),
+            (None, Some(host)) if hosts.next().is_none() => String::from_utf8_lossy(host.as_bytes()),
+            (None, _) => "".into(),
         };
-        (!lists(&self.hosts, name)).then(|| name.to_string())
+        let name = name(&host);
+        // Addresses in brackets were the only ones that version 0.1.0 knew.
+        let is_listed = lists(&self.hosts, name) || lists(&self.hosts, &format!("[{name}]"));
+        (!is_listed).then(|| name.to_string())
     }
 
     /// Adds the CORS headers.
@@ -62,15 +74,49 @@ mod tests {
         HeaderMap::from_iter([(name, HeaderValue::from_static(value))])
     }
 
+    fn asked(host: &str) -> Request<()> {
+        Request::builder().uri("/").header(header::HOST, host).body(()).unwrap()
+    }
+
     #[test]
-    fn the_port_does_not_matter_for_an_allowed_host() {
-        let some = access(&["*"], &["a", "127.0.0.1", "[::1]"]);
-        for known in ["a", "a:2379", "127.0.0.1:1", "[::1]:2379"] {
-            assert_eq!(some.rejected_host(&headers(header::HOST, known)), None, "{known}");
+    fn hosts_are_compared_as_in_etcd() {
+        let some = access(&["*"], &["a", "::1", "fe80::1%25eth0"]);
+        for (hosts, is_allowed) in [
+            (
+                &["a", "a:2379", "a:", "a:b", "[a]:1", "::1", "[::1]:2379", "[::1]:", "[fe80::1%25eth0]:1"][..],
+                true,
+            ),
+            (
+                &[
+                    "",
+                    "A",
+                    "a.",
+                    "a.:1",
+                    ":1",
+                    "a:1:2",
+                    "b:1",
+                    "[::1]",
+                    "::1:2379",
+                    "[::1",
+                    "[::1]x:1",
+                    "[fe80::1%eth0]:1",
+                ],
+                false,
+            ),
+        ] {
+            for host in hosts {
+                assert_eq!(some.rejected_host(&asked(host)).is_none(), is_allowed, "{host}");
+            }
         }
-        assert_eq!(some.rejected_host(&headers(header::HOST, "b:2379")), Some("b".to_string()));
-        assert_eq!(some.rejected_host(&HeaderMap::new()), Some(String::new()));
-        assert_eq!(access(&["*"], &["*"]).rejected_host(&HeaderMap::new()), None);
+        assert_eq!(some.rejected_host(&asked("b:2379")), Some("b".to_string()));
+        assert_eq!(some.rejected_host(&Request::new(())), Some(String::new()));
+        let whole = |uri: &str| Request::builder().uri(uri).header(header::HOST, "a").body(()).unwrap();
+        assert_eq!(some.rejected_host(&whole("http://b:1/")), Some("b".to_string()));
+        let mut both = asked("a");
+        both.headers_mut().append(header::HOST, HeaderValue::from_static("b"));
+        assert_eq!(some.rejected_host(&both), Some(String::new()));
+        assert_eq!(access(&["*"], &["[::1]"]).rejected_host(&asked("[::1]:2379")), None);
+        assert_eq!(access(&["*"], &["*"]).rejected_host(&Request::new(())), None);
     }
 
     #[test]

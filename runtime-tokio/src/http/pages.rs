@@ -9,7 +9,7 @@ use crate::{
 };
 use detcd_driver::{Level, Node, Probe};
 use http::{HeaderValue, Method, Request, StatusCode, header};
-use std::time::SystemTime;
+use std::{collections::BTreeSet, time::SystemTime};
 
 pub async fn for_clients<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Request<B>) -> Answer {
     match request.uri().path() {
@@ -46,8 +46,11 @@ pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
     if !is_get {
         return answer::method_not_allowed("GET");
     }
-    for name in exclude.iter().filter(|skip| !checks.iter().any(|(name, _)| skip == name)) {
-        log(Level::Warn, format_args!("/{page} has no check {name:?} to exclude"));
+    let unknown: BTreeSet<&String> =
+        exclude.iter().filter(|skip| !checks.iter().any(|(name, _)| skip == name)).collect();
+    if !unknown.is_empty() {
+        let names = unknown.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(",");
+        tracing::warn!("missing-health-checks" = names, "some health checks cannot be excluded");
     }
     let count = |name: &str, is_ok| metrics.checked(page, name, is_ok);
     let checks = checks.iter().filter(|(name, _)| !exclude.iter().any(|skip| skip == name));

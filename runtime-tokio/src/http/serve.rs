@@ -30,8 +30,9 @@ use tonic::body::Body;
 /// Flow-control windows in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 const STREAM_WINDOW: u32 = 1024 * 1024;
-/// Maximum size of a call's metadata in bytes, as in grpc-go.
-const METADATA_BYTES_MAX: u32 = 16 * 1024 * 1024;
+/// Maximum size of a request's headers in bytes, as for HTTP/1 in Go. grpc-go takes 16 MiB, so that a few hundred
+/// connections fill the memory before any login.
+const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 /// Maximum number of streams that a client reset before they were accepted. Many timeouts at once are not an attack.
 const RESET_STREAMS_MAX: usize = 1024;
 /// Maximum time for the headers of an HTTP/1 request, which includes the idle time of a kept connection.
@@ -260,7 +261,7 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(STREAM_WINDOW)
         .max_concurrent_streams(limits.concurrent_streams)
-        .max_header_list_size(METADATA_BYTES_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout);
@@ -329,7 +330,7 @@ async fn answer_http(parts: &Parts, client: Client, request: Request<ReadToEnd>)
     let client_ip = client.address.map(|address| address.ip());
     // A certificate already prevents DNS rebinding: a browser rejects the foreign name.
     if !client.is_secure
-        && let Some(host) = access.rejected_host(request.headers())
+        && let Some(host) = access.rejected_host(&request)
     {
         return rejected(&host).map(Body::new);
     }
@@ -373,7 +374,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 fn rejected(host: &str) -> Answer {
-    log(Level::Warn, format_args!("rejecting HTTP request from untrusted host {host:?}"));
+    tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     let lines = [
         format!("This member does not accept requests for the host name {host:?}.\n"),
         format!("Add the name to its list (etcd --host-whitelist {host:?}), or use TLS."),

@@ -6,9 +6,8 @@ use super::{
     local::Local,
     peer::Peer,
 };
-use crate::log::log;
 use bytes::Bytes;
-use detcd_driver::{Arrival, Level};
+use detcd_driver::Arrival;
 use detcd_proto::raftpb::MessageType;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
@@ -29,9 +28,12 @@ pub async fn keep_stream(local: Arc<Local>, peer: Arc<Peer>, stream: Stream) {
                 Err(why) => {
                     peer.try_another_url(&url);
                     if logged != why {
-                        log(
-                            Level::Warn,
-                            format_args!("lost {} of peer {} at {url}: {why}", stream.path(), peer.id),
+                        tracing::warn!(
+                            "stream-reader-type" = stream.path(),
+                            "remote-peer-id" = %peer.id,
+                            url,
+                            error = why,
+                            "lost TCP streaming connection with remote peer"
                         );
                         logged = why;
                     }
@@ -78,15 +80,12 @@ async fn read_stream(local: &Local, peer: &Peer, stream: Stream, url: &str) -> R
     }
     peer.stream_opened(local);
     let _open = OpenStream(local, peer);
-    log(
-        Level::Info,
-        format_args!(
-            "established TCP streaming connection with remote peer stream-reader-type={} local-member-id={} \
-             remote-peer-id={} url={url}",
-            stream.path(),
-            us.member,
-            peer.id
-        ),
+    tracing::info!(
+        "stream-reader-type" = stream.path(),
+        "local-member-id" = %us.member,
+        "remote-peer-id" = %peer.id,
+        url,
+        "established TCP streaming connection with remote peer"
     );
     let mut body = answer.into_body();
     let mut decoder = Decoder::new(stream, peer.id, us.member);

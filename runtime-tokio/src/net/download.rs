@@ -3,13 +3,12 @@
 use super::{links::Net, peer::Peer};
 use crate::{
     answer::{self, Answer, json, text},
-    log::log,
     read_to_end::ReadToEnd,
 };
 use bytes::{Buf as _, Bytes, BytesMut};
 use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_driver::{
-    Inbound, Level,
+    Inbound,
     pipe::{Broken, PipeIn, ack, pipe},
 };
 use detcd_proto::{Message as _, raftpb};
@@ -41,7 +40,7 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
     let message = match read_message(&mut body).await {
         Ok(message) => message,
         Err(why) => {
-            log(Level::Warn, format_args!("failed to decode Raft message error={why}"));
+            tracing::warn!(error = why.to_string(), "failed to decode Raft message");
             return text(StatusCode::BAD_REQUEST, &format!("failed to decode raft message ({why})"));
         }
     };

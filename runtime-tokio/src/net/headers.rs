@@ -57,11 +57,15 @@ impl Identity {
     }
 }
 
+/// Maximum length of the list of a peer's URLs. It is kept, also if a stranger sends it.
+const URLS_BYTES_MAX: usize = 4096;
+
 /// The sender's ID and peer URLs.
 pub fn sender(headers: &HeaderMap) -> Option<(MemberId, Vec<String>)> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let id = u64::from_str_radix(text(SERVER_FROM)?, 16).ok()?;
-    let urls = text(PEER_URLS).unwrap_or_default().split(',').map(str::trim).filter(|url| !url.is_empty());
+    let urls = text(PEER_URLS).filter(|urls| urls.len() <= URLS_BYTES_MAX).unwrap_or_default();
+    let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
     Some((MemberId(id), urls.map(str::to_string).collect()))
 }
 

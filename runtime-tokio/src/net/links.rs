@@ -8,9 +8,8 @@ use super::{
     peer::{LinkMeters, Peer},
     post, probe, upload,
 };
-use crate::log::log;
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
-use detcd_driver::{Arrival, CallFailed, Inbound, Level, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut};
+use detcd_driver::{Arrival, CallFailed, Inbound, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut};
 use detcd_proto::raftpb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -131,7 +130,7 @@ impl Net {
         }
         let mut peers = self.write();
         if peers.can_learn(id) {
-            log(Level::Info, format_args!("added remote peer remote-peer-id={id} remote-peer-urls={urls:?}"));
+            tracing::info!("remote-peer-id" = %id, "remote-peer-urls" = ?urls, "added remote peer");
             peers.open.insert(id, open(&self.0.local, id, urls.to_vec()));
         }
     }

@@ -3,10 +3,9 @@
 //! Sending never blocks. A message that finds its queue full is dropped and reported as `Lost`, so that the core retries
 //! instead of waiting for a response.
 use super::{frame::Stream, local::Local};
-use crate::log::log;
 use detcd_core::{MemberId, Span};
 use detcd_driver::{
-    Arrival, Level,
+    Arrival,
     meters::{Count, Histogram},
 };
 use detcd_proto::raftpb::{Message, MessageType};
@@ -211,7 +210,7 @@ impl Peer {
 
     pub fn stream_opened(&self, local: &Local) {
         if self.open_streams.fetch_add(1, Ordering::AcqRel) == 0 {
-            log(Level::Info, format_args!("peer became active peer-id={}", self.id));
+            tracing::info!("peer-id" = %self.id, "peer became active");
             local.report(Arrival::Linked(self.id));
         }
     }
@@ -221,10 +220,7 @@ impl Peer {
             self.open_streams.fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1));
         if before == Ok(1) {
             self.meters.disconnected.add(1);
-            log(
-                Level::Warn,
-                format_args!("peer became inactive (message send to peer failed) peer-id={}", self.id),
-            );
+            tracing::warn!("peer-id" = %self.id, "peer became inactive (message send to peer failed)");
             local.report(Arrival::Lost(self.id));
         }
     }

@@ -7,10 +7,10 @@ use super::{
     peer::Peer,
     version::VersionJson,
 };
-use crate::{answer, log::log};
+use crate::answer;
 use bytes::Bytes;
 use detcd_core::{ClientError, checkpoint::Sums};
-use detcd_driver::{Arrival, CallFailed, Level, PeerAnswer, PeerCall};
+use detcd_driver::{Arrival, CallFailed, PeerAnswer, PeerCall};
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb, raftpb::Message};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -88,7 +88,8 @@ async fn post(local: &Local, peer: &Peer, kept: &mut Option<Connection>, message
         if status == StatusCode::FORBIDDEN && text.contains(FROM_REMOVED) {
             local.report(Arrival::Expelled(peer.id));
         }
-        log(Level::Warn, format_args!("peer {} rejected a message: {status}: {}", peer.id, text.trim_end()));
+        let (status, error) = (status.as_str(), text.trim_end());
+        tracing::warn!("remote-peer-id" = %peer.id, status, error, "the peer rejected a message");
         return None;
     }
     *kept = Some(connection);

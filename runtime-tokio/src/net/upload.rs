@@ -4,11 +4,10 @@ use super::{
     local::Local,
     peer::Peer,
 };
-use crate::log::log;
 use bytes::{Bytes, BytesMut};
 use detcd_core::checkpoint::Beginning;
 use detcd_driver::{
-    Level, StreamFailed,
+    StreamFailed,
     pipe::{Broken, PipeOut},
 };
 use detcd_proto::{Message as _, raftpb};
@@ -74,7 +73,8 @@ pub async fn send(
 ) -> Result<(), StreamFailed> {
     let url = peer.url().ok_or(StreamFailed::Broken)?;
     let (stream, route) = local.dialer.dial(&url).await.map_err(|error| {
-        log(Level::Warn, format_args!("cannot dial peer {} at {url}: {error}", peer.id));
+        let error = error.to_string();
+        tracing::warn!("remote-peer-id" = %peer.id, url, error, "cannot dial the peer");
         peer.try_another_url(&url);
         StreamFailed::Broken
     })?;
@@ -94,8 +94,8 @@ pub async fn send(
     request.headers_mut().insert(header::CONTENT_TYPE, octet_stream);
 
     let failed = |error: hyper::Error| {
-        let error = ConnectionError::from(error);
-        log(Level::Warn, format_args!("sending a snapshot to peer {} at {url} failed: {error}", peer.id));
+        let error = ConnectionError::from(error).to_string();
+        tracing::warn!("remote-peer-id" = %peer.id, url, error, "failed to send a snapshot to the peer");
         StreamFailed::Broken
     };
     let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;

@@ -16,10 +16,11 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Lines that wait for the disk. Further ones are lost.
+/// Lines that wait for the disk, and their length in bytes: a key can have megabytes. Further ones are lost.
 const WAITING_MAX: usize = 16 * 1024;
+const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Pause between two attempts to flush a full queue.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
@@ -112,7 +113,8 @@ fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
 }
 
 enum Order {
-    Write(String),
+    /// A line and its place in the queue.
+    Write(String, OwnedSemaphorePermit),
     /// Sent back when all lines before are written.
     Flush(oneshot::Sender<()>),
 }
@@ -120,6 +122,8 @@ enum Order {
 /// The sending half of the log.
 pub struct AuditLog {
     orders: SyncSender<Order>,
+    /// One for each byte that may wait.
+    places: Arc<Semaphore>,
     lost: Arc<AtomicU64>,
 }
 
@@ -130,12 +134,14 @@ impl AuditLog {
         let lost = Arc::new(AtomicU64::new(0));
         let writer = Writer { output, lost: lost.clone(), has_failed: false };
         thread::Builder::new().name("audit-log".to_string()).spawn(move || writer.run(&waiting))?;
-        Ok(AuditLog { orders, lost })
+        Ok(AuditLog { orders, places: Arc::new(Semaphore::new(WAITING_BYTES_MAX)), lost })
     }
 
     pub fn write(&self, line: &Line<'_>) {
         let line = serde_json::to_string(line).expect("text and numbers serialize") + "\n";
-        if self.orders.try_send(Order::Write(line)).is_err() {
+        let place = u32::try_from(line.len()).ok();
+        let place = place.and_then(|bytes| self.places.clone().try_acquire_many_owned(bytes).ok());
+        if place.is_none_or(|place| self.orders.try_send(Order::Write(line, place)).is_err()) {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -193,7 +199,10 @@ impl Writer {
     fn run(mut self, orders: &Receiver<Order>) {
         for order in orders {
             match order {
-                Order::Write(line) => self.write(line),
+                Order::Write(line, place) => {
+                    self.write(line);
+                    drop(place);
+                }
                 Order::Flush(tell) => {
                     self.report();
                     // The member may have stopped waiting.
@@ -285,6 +294,31 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    /// Hangs as long as it is locked, like a pipe without a reader.
+    struct Pipe(Arc<Mutex<()>>);
+
+    impl Write for Pipe {
+        fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+            drop(self.0.lock().unwrap());
+            Ok(line.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn an_output_that_hangs_holds_a_limited_number_of_bytes() {
+        let hanging = Arc::new(Mutex::new(()));
+        let held = hanging.lock().unwrap();
+        let log = AuditLog::start(Box::new(Pipe(hanging.clone()))).unwrap();
+        let line = Line { ts: "x".repeat(1 << 20), ..Line::default() };
+        (0..40).for_each(|_| log.write(&line));
+        assert_eq!(log.lost.load(Ordering::Relaxed), 25, "15 lines fit into 16 MiB");
+        drop(held);
     }
 
     #[tokio::test]

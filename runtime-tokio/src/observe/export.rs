@@ -19,7 +19,7 @@ use std::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{mpsc, oneshot},
+    sync::{OwnedSemaphorePermit, mpsc, oneshot},
     time::{Instant, sleep, timeout_at},
 };
 use tonic::{
@@ -28,6 +28,9 @@ use tonic::{
 
 /// Average time until a batch is sent again, as in etcd.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// Bytes after which a batch is sent early. Collectors take 4 MiB by default, and the spans of one call have less than a
+/// quarter of that.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// The name under which etcd makes its spans.
 const SCOPE: &str = "go.etcd.io/etcd";
@@ -43,8 +46,8 @@ pub struct Collector {
 }
 
 pub enum Order {
-    /// The spans of one call.
-    Send(Vec<Span>),
+    /// The spans of one call, and their places in the queue.
+    Send(Vec<Span>, OwnedSemaphorePermit),
     /// Sent back when all spans before are sent or lost.
     Flush(oneshot::Sender<()>),
 }
@@ -86,17 +89,21 @@ struct Exporter {
 impl Exporter {
     async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         while let Some(mut order) = orders.recv().await {
-            let (mut batch, mut flushed) = (Vec::new(), None);
+            let (mut batch, mut places, mut bytes, mut flushed) = (Vec::new(), Vec::new(), 0, None);
             let end = Instant::now() + self.variables.batch_interval;
             loop {
                 match order {
-                    Order::Send(spans) => batch.extend(spans),
+                    Order::Send(spans, place) => {
+                        batch.extend(spans);
+                        bytes += place.num_permits();
+                        places.push(place);
+                    }
                     Order::Flush(tell) => {
                         flushed = Some(tell);
                         break;
                     }
                 }
-                if batch.len() >= self.variables.batch_spans {
+                if batch.len() >= self.variables.batch_spans || bytes >= BATCH_BYTES {
                     break;
                 }
                 match timeout_at(end, orders.recv()).await {
@@ -107,6 +114,7 @@ impl Exporter {
             if !batch.is_empty() {
                 self.send(batch).await;
             }
+            drop(places);
             if let Some(tell) = flushed {
                 // The member may have stopped waiting.
                 tell.send(()).ok();

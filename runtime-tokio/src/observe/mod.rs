@@ -7,6 +7,7 @@ mod otlp;
 mod retry;
 mod route;
 pub mod spans;
+mod trace_context;
 mod variables;
 
 pub use export::Collector;
@@ -23,12 +24,12 @@ use audit::AuditLog;
 use bytes::Bytes;
 use detcd_driver::Node;
 use detcd_proto::{Message as _, etcdserverpb::ResponseHeader};
-use http::HeaderMap;
+use http::{Extensions, HeaderMap};
 use prost_reflect::MethodDescriptor;
 use spans::{Context, Tracer};
 use std::{
     io::Read as _,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -40,8 +41,6 @@ use std::{
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The header of a response ends within this many bytes.
 const HEADER_BYTES: usize = 64;
-/// Added by the JSON gateway, whose calls have no connection.
-const FORWARDED_FOR: &str = "x-forwarded-for";
 
 #[derive(Default)]
 pub struct Observers {
@@ -53,29 +52,30 @@ pub struct Observers {
 #[derive(Clone, Copy, Debug)]
 pub struct ServerAddress(pub SocketAddr);
 
+/// The address of a client of the JSON gateway, an extension of the calls made for it. Headers would not do: a client sets
+/// them.
+#[derive(Clone, Copy, Debug)]
+pub struct GatewayClient(pub IpAddr);
+
 impl Observers {
     /// `None` if no observer wants this call. `node` acts for the caller.
     pub fn begin(
         self: &Arc<Self>,
         node: Node<Tokio>,
         client: Option<SocketAddr>,
-        server: Option<ServerAddress>,
         headers: &HeaderMap,
+        extensions: &Extensions,
     ) -> Option<Observed> {
         let trace = self.tracer.as_ref().and_then(|tracer| tracer.begin(headers));
         if trace.is_none() && self.audit.is_none() {
             return None;
         }
-        let forwarded = || {
-            let way = headers.get(FORWARDED_FOR)?.to_str().ok()?;
-            // Earlier addresses are the client's claims.
-            way.rsplit(',').next().map(|last| last.trim().to_string())
-        };
+        let through_gateway = || extensions.get().map(|GatewayClient(address)| address.to_string());
         Some(Observed {
             observers: self.clone(),
             trace,
-            client: client.map(|address| address.to_string()).or_else(forwarded),
-            server,
+            client: client.map(|address| address.to_string()).or_else(through_gateway),
+            server: extensions.get().copied(),
             user: self.audit.as_ref().and_then(|_| node.user()),
             node,
             request: Mutex::default(),

@@ -50,8 +50,16 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     })
 }
 
+/// Maximum length of a text that callers choose. A collector refuses a whole batch that is too large.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// Cuts a long text.
+pub fn shortened(text: &str) -> String {
+    (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default().to_string()
+}
+
 fn text(key: &[u8]) -> String {
-    String::from_utf8_lossy(key).into_owned()
+    shortened(&String::from_utf8_lossy(key.get(..=TEXT_BYTES_MAX).unwrap_or(key)))
 }
 
 fn range(request: &RangeRequest) -> Vec<KeyValue> {

@@ -2,12 +2,14 @@
 use super::{
     End,
     export::{self, Collector, Order},
-    operation,
+    operation::{self, shortened},
     otlp::{KeyValue, Span, SpanKind, Status, StatusCode, attribute},
+    trace_context::{self, Parent},
 };
 use crate::steps::Steps;
 use bytes::Bytes;
 use http::HeaderMap;
+use prost::Message as _;
 use std::{
     net::SocketAddr,
     sync::{
@@ -16,10 +18,13 @@ use std::{
     },
     time::Instant,
 };
-use tokio::{runtime::Handle, sync::mpsc};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, mpsc},
+};
 
-const TRACEPARENT: &str = "traceparent";
-const TRACESTATE: &str = "tracestate";
+/// Maximum size of the spans that wait for the collector. Further ones are lost.
+const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Sampling rates are relative to this.
 pub const ALL: u32 = 1_000_000;
@@ -32,6 +37,8 @@ const ERRORS: [&str; 6] =
 pub struct Tracer {
     orders: mpsc::Sender<Order>,
     lost: Arc<AtomicU64>,
+    /// One for each byte that may wait for the collector.
+    places: Arc<Semaphore>,
     /// A trace is sampled if half the second half of its ID is below this.
     limit: u64,
     /// The state of the generator of IDs.
@@ -67,19 +74,14 @@ impl Tracer {
         let orders = export::start(collector, lost.clone(), on)?;
         let limit = (u128::from(per_million) << 63) / u128::from(ALL);
         let limit = u64::try_from(limit).unwrap_or(u64::MAX);
-        Ok(Tracer { orders, lost, limit, ids: AtomicU64::new(u64::from_le_bytes(seed)) })
+        let places = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+        Ok(Tracer { orders, lost, places, limit, ids: AtomicU64::new(u64::from_le_bytes(seed)) })
     }
 
     /// Continues the caller's trace, or begins one. `None` if the call is not sampled.
     pub fn begin(&self, headers: &HeaderMap) -> Option<Context> {
-        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        if let Some(parent) = text(TRACEPARENT).and_then(parent) {
-            let state = text(TRACESTATE).unwrap_or_default().to_string();
-            return parent.is_sampled.then(|| Context {
-                trace: parent.trace,
-                parent: parent.span.to_vec(),
-                state,
-            });
+        if let Some(Parent { trace, span, is_sampled, state }) = trace_context::parent(headers) {
+            return is_sampled.then(|| Context { trace, parent: span.to_vec(), state });
         }
         let (first, second) = (self.id(), self.id());
         let mut trace = [0; 16];
@@ -131,12 +133,14 @@ impl Tracer {
             }
         }
         if let Some(own) = spans.first_mut().filter(|_| ERRORS.contains(&code)) {
-            own.status = Some(Status { message: message.to_string(), code: StatusCode::Error.into() });
+            own.status = Some(Status { message: shortened(message), code: StatusCode::Error.into() });
         }
-        if let Err(full) = self.orders.try_send(Order::Send(spans))
-            && let Order::Send(spans) = full.into_inner()
-        {
-            self.lost.fetch_add(spans.len() as u64, Ordering::Relaxed);
+        let (count, bytes) = (spans.len() as u64, spans.iter().map(Span::encoded_len).sum::<usize>());
+        let place = u32::try_from(bytes)
+            .ok()
+            .and_then(|bytes| self.places.clone().try_acquire_many_owned(bytes).ok());
+        if place.is_none_or(|place| self.orders.try_send(Order::Send(spans, place)).is_err()) {
+            self.lost.fetch_add(count, Ordering::Relaxed);
         }
     }
 
@@ -159,40 +163,6 @@ impl Tracer {
     }
 }
 
-/// The content of `traceparent`.
-#[derive(Debug, PartialEq, Eq)]
-struct Parent {
-    trace: [u8; 16],
-    span: [u8; 8],
-    is_sampled: bool,
-}
-
-/// Parses the header by the W3C's rules. `None` if it must be ignored.
-fn parent(text: &str) -> Option<Parent> {
-    fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
-        let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != 2 * N || !text.bytes().all(is_hex) {
-            return None;
-        }
-        let mut bytes = [0; N];
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-        }
-        Some(bytes)
-    }
-    let mut parts = text.trim().split('-');
-    let [version] = bytes(parts.next()?)?;
-    let (trace, span) = (bytes(parts.next()?)?, bytes(parts.next()?)?);
-    let [flags] = bytes::<1>(parts.next()?)?;
-    // Later versions may add parts.
-    let is_valid = version != 0xff && (version > 0 || parts.next().is_none());
-    (is_valid && trace != [0; 16] && span != [0; 8]).then_some(Parent {
-        trace,
-        span,
-        is_sampled: flags & 1 == 1,
-    })
-}
-
 /// gRPC's spelling of a status code: `NOT_FOUND` for `NotFound`.
 fn canonical(code: &str) -> String {
     if code == "Canceled" {
@@ -211,26 +181,6 @@ fn canonical(code: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_valid_parent_is_continued() {
-        let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
-        for (text, is_sampled) in [
-            (format!("00-{trace}-{span}-01"), Some(true)),
-            (format!("00-{trace}-{span}-00"), Some(false)),
-            (format!("01-{trace}-{span}-03-more"), Some(true)),
-            (format!("00-{trace}-{span}-01-more"), None),
-            (format!("ff-{trace}-{span}-01"), None),
-            (format!("00-{}-{span}-01", "0".repeat(32)), None),
-            (format!("00-{}-{span}-01", trace.to_uppercase()), None),
-            (format!("00-{trace}-{span}"), None),
-            ("00-é".to_string(), None),
-        ] {
-            let parent = parent(&text);
-            assert_eq!(parent.as_ref().map(|parent| parent.is_sampled), is_sampled, "{text}");
-            assert!(parent.is_none_or(|parent| parent.trace[0] == 0x4b && parent.span[7] == 0xb7));
-        }
-    }
 
     #[test]
     fn codes_have_grpcs_spelling() {

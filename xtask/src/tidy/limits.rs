@@ -28,6 +28,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     ("driver/src/front/auth.rs", "PASSWORD_BYTES_MAX", "bcrypt's"),
     ("driver/src/front/snapshot.rs", "BLOB_MAX", "etcd's"),
     ("driver/src/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
+    ("driver/src/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),
     ("driver/src/outbox.rs", "KEPT_MAX", "spare memory"),
 ];
 

@@ -1,6 +1,9 @@
 //! In-process calls of the gRPC services, as frames without a connection. Checks, limits and counts apply as on the
 //! network.
-use crate::grpc::{Services, frames::HEAD};
+use crate::{
+    grpc::{Services, frames::HEAD},
+    observe::GatewayClient,
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Version, header};
 use hyper::body::Body as _;
@@ -8,6 +11,7 @@ use prost_reflect::MethodDescriptor;
 use std::{
     error::Error,
     future::poll_fn,
+    net::IpAddr,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -24,8 +28,10 @@ pub fn frame(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
+/// `caller`: the client's address.
 pub async fn call<B>(
     services: &Services,
+    caller: Option<IpAddr>,
     method: &MethodDescriptor,
     metadata: HeaderMap,
     body: B,
@@ -43,6 +49,9 @@ where
     *request.headers_mut() = metadata;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+    if let Some(caller) = caller {
+        request.extensions_mut().insert(GatewayClient(caller));
+    }
     let (head, body) = services.call_until(deadline, None, request).await.into_parts();
     refused(&head.headers)?;
     Ok(Replies { body, waiting: BytesMut::new(), ended: false })

@@ -49,10 +49,19 @@ pub fn escape_markup(json: Vec<u8>) -> Vec<u8> {
     text.into_bytes()
 }
 
+/// Maximum size of a JSON object. Parsed, a value takes many times its bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct SizeMax {
+    pub bytes: usize,
+    pub values: usize,
+}
+
 /// Splits a byte stream into its JSON objects.
 #[derive(Debug, Default)]
 pub struct Objects {
     waiting: Vec<u8>,
+    /// Values that began in the current object.
+    values: usize,
     /// Bytes of `waiting` already scanned.
     seen: usize,
     depth: usize,
@@ -69,9 +78,9 @@ impl Objects {
         self.waiting.extend_from_slice(bytes);
     }
 
-    /// The number of buffered bytes.
-    pub fn waiting(&self) -> usize {
-        self.waiting.len()
+    /// Whether what is buffered is too large for an object.
+    pub fn is_over(&self, max: SizeMax) -> bool {
+        self.waiting.len() > max.bytes || self.values > max.values
     }
 
     /// The buffered bytes, valid JSON or not.
@@ -79,8 +88,8 @@ impl Objects {
         self.waiting
     }
 
-    /// The next complete object of at most `max` bytes. Checks braces and strings only.
-    pub fn next(&mut self, max: usize) -> Result<Option<Vec<u8>>, NoObject> {
+    /// The next complete object of at most this size. Checks braces and strings only.
+    pub fn next(&mut self, max: SizeMax) -> Result<Option<Vec<u8>>, NoObject> {
         if self.depth == 0 {
             let blanks = self.waiting.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
             self.waiting.drain(..blanks);
@@ -102,17 +111,23 @@ impl Objects {
                 _ if self.escaped => self.escaped = false,
                 b'\\' if self.in_string => self.escaped = true,
                 b'"' => self.in_string = !self.in_string,
-                b'{' | b'[' if !self.in_string => self.depth += 1,
+                b'{' | b'[' if !self.in_string => {
+                    (self.depth, self.values) = (self.depth + 1, self.values + 1)
+                }
+                b',' if !self.in_string => self.values += 1,
                 b'}' | b']' if !self.in_string => self.depth -= 1,
                 _ => {}
             }
+            if self.values > max.values {
+                return Err(NoObject);
+            }
             if self.depth == 0 {
                 let rest = self.waiting.split_off(self.seen);
-                self.seen = 0;
+                (self.seen, self.values) = (0, 0);
                 return Ok(Some(mem::replace(&mut self.waiting, rest)));
             }
         }
-        if self.seen > max { Err(NoObject) } else { Ok(None) }
+        if self.seen > max.bytes { Err(NoObject) } else { Ok(None) }
     }
 }
 

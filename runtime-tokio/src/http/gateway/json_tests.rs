@@ -2,6 +2,8 @@ use super::*;
 use crate::grpc::api;
 use detcd_proto::etcdserverpb as pb;
 
+const MAX: SizeMax = SizeMax { bytes: 100, values: 10 };
+
 fn request(service: &str, method: &str, json: &str) -> Result<Bytes, String> {
     to_wire(&api::method(service, method).unwrap().input(), json.as_bytes())
 }
@@ -132,7 +134,7 @@ fn objects_are_found_however_the_bytes_are_split() {
         let (mut objects, mut found) = (Objects::default(), Vec::new());
         for part in stream.as_bytes().chunks(piece) {
             objects.push(part);
-            while let Some(object) = objects.next(100).unwrap() {
+            while let Some(object) = objects.next(MAX).unwrap() {
                 found.push(String::from_utf8(object).unwrap());
             }
         }
@@ -144,9 +146,14 @@ fn objects_are_found_however_the_bytes_are_split() {
 fn a_value_that_is_not_an_object_ends_the_stream() {
     let mut objects = Objects::default();
     objects.push(b"{} 7");
-    assert_eq!(objects.next(100), Ok(Some(b"{}".to_vec())));
-    assert_eq!(objects.next(100), Err(NoObject));
+    assert_eq!(objects.next(MAX), Ok(Some(b"{}".to_vec())));
+    assert_eq!(objects.next(MAX), Err(NoObject));
     let mut objects = Objects::default();
     objects.push(b"{\"key\":\"aaaaaaaaaaaaaaaaaaaa");
-    assert_eq!(objects.next(20), Err(NoObject));
+    assert_eq!(objects.next(SizeMax { bytes: 20, ..MAX }), Err(NoObject));
+    let mut objects = Objects::default();
+    objects.push(b"{\"a,,,,,,,,,,,\":[{},{},{}]}{\"a\":[{},{},{},{},{}]}");
+    assert!(objects.next(MAX).is_ok());
+    assert_eq!(objects.next(MAX), Err(NoObject));
+    assert!(objects.is_over(MAX));
 }

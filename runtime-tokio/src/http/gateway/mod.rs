@@ -17,7 +17,7 @@ use call::Replies;
 use error::{error, error_line, http_status, typed};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
-use json::{NoObject, Objects};
+use json::{NoObject, Objects, SizeMax};
 use prost_reflect::MethodDescriptor;
 use std::net::IpAddr;
 use streams::{Lines, RequestBody, Requests};
@@ -29,6 +29,10 @@ const OLD_ROOT: &str = "/v3beta/";
 
 /// Maximum ratio of JSON to protobuf size: base64 with every character escaped.
 const JSON_EXPANSION: usize = 8;
+
+/// Values in a JSON request that are always accepted, and how many more for each operation that a transaction may have.
+const VALUES: usize = 128 * 1024;
+const VALUES_OF_OPERATION: usize = 16;
 
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// grpc-gateway forwards the content type of the inner call; a failed call has none.
@@ -86,10 +90,14 @@ async fn carry_out<B: RequestBody>(
     let (head, body) = request.into_parts();
     let metadata = metadata::of(&head.headers, caller);
     let deadline = metadata::timeout(&head.headers)?.map(|timeout| Instant::now() + timeout);
-    let json_max = services.request_bytes_max().saturating_mul(JSON_EXPANSION);
+    let operations = services.node().config().max_txn_ops;
+    let json_max = SizeMax {
+        bytes: services.request_bytes_max().saturating_mul(JSON_EXPANSION),
+        values: operations.saturating_mul(VALUES_OF_OPERATION).saturating_add(VALUES),
+    };
     let replies = if method.is_client_streaming() {
         let requests = Requests::new(body, method.input(), json_max);
-        call::call(services, method, metadata, requests, deadline).await
+        call::call(services, caller, method, metadata, requests, deadline).await
     } else {
         let body = first(body, json_max).await?;
         let message = match body.iter().all(u8::is_ascii_whitespace) {
@@ -101,7 +109,7 @@ async fn carry_out<B: RequestBody>(
             }
         };
         let frame = Full::new(call::frame(&message));
-        call::call(services, method, metadata, frame, deadline).await
+        call::call(services, caller, method, metadata, frame, deadline).await
     };
     if method.is_server_streaming() {
         return Ok(stream(method, replies).await);
@@ -120,13 +128,13 @@ async fn carry_out<B: RequestBody>(
 }
 
 /// The first JSON object of a body, or the whole body if there is none. Does not wait for what follows the object.
-async fn first<B: RequestBody>(mut body: B, max: usize) -> Result<Vec<u8>, Status> {
+async fn first<B: RequestBody>(mut body: B, max: SizeMax) -> Result<Vec<u8>, Status> {
     let mut objects = Objects::default();
     loop {
         match objects.next(max) {
             Ok(Some(object)) => return Ok(object),
             Ok(None) => {}
-            Err(NoObject) if objects.waiting() > max => {
+            Err(NoObject) if objects.is_over(max) => {
                 return Err(Status::resource_exhausted("http: request body too large"));
             }
             Err(NoObject) => return Ok(objects.into_rest()),

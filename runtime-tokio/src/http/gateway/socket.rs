@@ -1,9 +1,8 @@
 //! The gateway over a WebSocket, for browsers, which cannot stream requests over HTTP. Each incoming message is a JSON
 //! object of the request, each line of the response an outgoing one.
-use super::answer;
-use crate::{answer as page, grpc::Services, log::log, read_to_end::ReadToEnd};
+use super::{JSON_EXPANSION, answer};
+use crate::{answer as page, grpc::Services, read_to_end::ReadToEnd};
 use bytes::{Bytes, BytesMut};
-use detcd_driver::Level;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
@@ -18,12 +17,16 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_tungstenite::{
     WebSocketStream,
-    tungstenite::{Error, Message, handshake::derive_accept_key, protocol::Role},
+    tungstenite::{
+        Error, Message,
+        handshake::derive_accept_key,
+        protocol::{Role, WebSocketConfig},
+    },
 };
 use tonic::body::Body;
 
-/// Messages buffered for the call.
-const BUFFERED_MAX: usize = 16;
+/// Messages buffered for the call. Each can be large.
+const BUFFERED_MAX: usize = 1;
 
 /// The sub-protocol in which a browser can pass a token.
 const BEARER: &str = "Bearer";
@@ -61,15 +64,17 @@ pub fn open(
         answered.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     let services = services.clone();
+    let bytes_max = services.request_bytes_max().saturating_mul(JSON_EXPANSION);
     let asked = inner_headers(headers);
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(connection) => {
-                let socket =
-                    WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, None).await;
+                let limits = WebSocketConfig::default().max_message_size(Some(bytes_max));
+                let connection = TokioIo::new(connection);
+                let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
                 run_call(&services, caller, &path, asked, socket).await;
             }
-            Err(error) => log(Level::Warn, format_args!("websocket upgrade failed: {error}")),
+            Err(error) => tracing::warn!(error = error.to_string(), "websocket upgrade failed"),
         }
     });
     response

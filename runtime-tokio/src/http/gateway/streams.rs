@@ -2,11 +2,10 @@
 use super::{
     call::{Replies, frame},
     error::error_line,
-    json::{self, Objects},
+    json::{self, Objects, SizeMax},
 };
-use crate::{Running, log::log, threads};
+use crate::{Running, threads};
 use bytes::Bytes;
-use detcd_driver::Level;
 use hyper::body::{Body, Frame};
 use prost_reflect::MessageDescriptor;
 use std::{
@@ -32,13 +31,13 @@ impl<B> RequestBody for B where
 pub struct Requests<B> {
     body: B,
     message: MessageDescriptor,
-    json_max: usize,
+    json_max: SizeMax,
     objects: Objects,
     ended: bool,
 }
 
 impl<B: RequestBody> Requests<B> {
-    pub fn new(body: B, message: MessageDescriptor, json_max: usize) -> Requests<B> {
+    pub fn new(body: B, message: MessageDescriptor, json_max: SizeMax) -> Requests<B> {
         Requests { body, message, json_max, objects: Objects::default(), ended: false }
     }
 
@@ -64,7 +63,7 @@ impl<B: RequestBody> Body for Requests<B> {
                 Ok(Some(frame)) => return Poll::Ready(Some(Ok(Frame::data(frame)))),
                 Ok(None) => {}
                 Err(why) => {
-                    log(Level::Warn, format_args!("Failed to decode request: {why}"));
+                    tracing::warn!(error = why, "Failed to decode request");
                     self.ended = true;
                     break;
                 }

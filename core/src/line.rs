@@ -1,0 +1,110 @@
+//! A line for the operator's log. Its words are known at compile time, and everything else is the value of a field, so no
+//! text from outside can pass for a level, a time or a message.
+use crate::{ClusterId, MemberId};
+use alloc::{
+    borrow::Cow,
+    string::{String, ToString as _},
+    vec::Vec,
+};
+use core::fmt;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    pub message: Cow<'static, str>,
+    pub fields: Vec<(&'static str, Value)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    Number(i64),
+    Switch(bool),
+    /// Usually a single word.
+    Word(String),
+    /// Usually several words.
+    Text(String),
+    List(Vec<String>),
+}
+
+impl Line {
+    pub fn new(message: &'static str) -> Line {
+        Line { message: Cow::Borrowed(message), fields: Vec::new() }
+    }
+
+    /// For messages that etcd writes with numbers or IDs in them. Other text belongs into fields.
+    pub fn formatted(message: fmt::Arguments<'_>) -> Line {
+        Line { message: Cow::Owned(message.to_string()), fields: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Line {
+        self.fields.push((name, value.into()));
+        self
+    }
+
+    #[must_use]
+    pub fn text(self, name: &'static str, text: impl fmt::Display) -> Line {
+        self.with(name, Value::Text(text.to_string()))
+    }
+}
+
+/// For transcripts, which nothing reads back.
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        self.fields.iter().try_for_each(|(name, value)| match value {
+            Value::Number(number) => write!(f, " {name}={number}"),
+            Value::Switch(is_on) => write!(f, " {name}={is_on}"),
+            Value::Word(word) => write!(f, " {name}={word}"),
+            Value::Text(text) => write!(f, " {name}=\"{text}\""),
+            Value::List(items) => write!(f, " {name}={items:?}"),
+        })
+    }
+}
+
+impl From<i64> for Value {
+    fn from(number: i64) -> Value {
+        Value::Number(number)
+    }
+}
+
+impl From<u64> for Value {
+    fn from(number: u64) -> Value {
+        Value::Number(i64::try_from(number).unwrap_or(i64::MAX))
+    }
+}
+
+impl From<bool> for Value {
+    fn from(is_on: bool) -> Value {
+        Value::Switch(is_on)
+    }
+}
+
+impl From<&str> for Value {
+    fn from(word: &str) -> Value {
+        Value::Word(word.to_string())
+    }
+}
+
+impl From<String> for Value {
+    fn from(word: String) -> Value {
+        Value::Word(word)
+    }
+}
+
+impl From<&[String]> for Value {
+    fn from(items: &[String]) -> Value {
+        Value::List(items.to_vec())
+    }
+}
+
+impl From<MemberId> for Value {
+    fn from(id: MemberId) -> Value {
+        Value::Word(id.to_string())
+    }
+}
+
+impl From<ClusterId> for Value {
+    fn from(id: ClusterId) -> Value {
+        Value::Word(id.to_string())
+    }
+}
