@@ -228,9 +228,7 @@ impl Certified<'_> {
     fn new(certificate: &Certificate) -> Result<Certified<'_>, String> {
         let uris = certificate.uris.iter().map(|uri| Ok((uri.as_str(), constrained_host(uri)?)));
         let emails = certificate.emails.iter().map(|email| {
-            let mailbox =
-                Mailbox::new(email).ok_or_else(|| format!("cannot parse rfc822Name {}", quote(email)));
-            mailbox
+            Mailbox::new(email).ok_or_else(|| format!("cannot parse rfc822Name {}", quote(email)))
         });
         Ok(Certified {
             certificate,

@@ -37,11 +37,11 @@ pub fn wants_leader(headers: &HeaderMap) -> bool {
 #[derive(Clone, Debug)]
 pub struct CommonName(pub Arc<str>);
 
-/// Longer tokens than any member gives. A stream holds the token until it ends.
+/// Maximum length of a token, more than any member issues. A stream holds its token until it ends.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// A token that is not text counts as an unknown one, and so does a long one. A JSON gateway in front of this member shows its own certificate, so
-/// the name in it is not the user's.
+/// A token that is not text counts as an unknown one, and so does a long one. A JSON gateway in front of this member shows
+/// its own certificate, so the name in it is not the user's.
 pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
     let token = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
     let text = |token: &HeaderValue| {

@@ -252,7 +252,9 @@ mod tests {
         let pause = Duration::from_millis(1);
         let orders = start_with(collector, Arc::clone(&lost), &Handle::current(), variables, pause).unwrap();
         for name in ["first", "second"] {
-            orders.send(Order::Send(vec![Span { name: text(name), ..Span::default() }])).await.unwrap();
+            let place = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+            let spans = vec![Span { name: text(name), ..Span::default() }];
+            orders.send(Order::Send(spans, place)).await.unwrap();
             let (tell, done) = oneshot::channel();
             orders.send(Order::Flush(tell)).await.unwrap();
             done.await.unwrap();
