@@ -78,6 +78,9 @@ impl Report {
         for (text, count) in outcomes {
             println!("{count:>8}  {text}");
         }
+        for (meant, count) in MEANT.iter().zip(&self.meant) {
+            println!("{count:>8}  explained differences: {}", meant.name);
+        }
         let mut found: Vec<_> = self.found.into_values().collect();
         found.sort_by_key(|(_, difference, count)| (!difference.is_fault(), std::cmp::Reverse(*count)));
         let faults = found.iter().filter(|(_, difference, _)| difference.is_fault()).count();

@@ -142,6 +142,8 @@ impl Server {
         let errors = file.try_clone().map_err(|error| io_error("its log", error))?;
         let mut child = Command::new(program)
             .env_clear()
+            // detcd would end an alarm after five seconds, between two slow calls. etcd ignores the variable.
+            .env("ETCD_AUTO_DISARM_NOSPACE", "false")
             .arg("--name=default")
             .arg(format!("--data-dir={}", folder.join("data").display()))
             .arg(format!("--listen-client-urls={scheme}://127.0.0.1:{client}"))
