@@ -58,8 +58,11 @@ pub const KNOWN: &[KnownDifference] = &[
         name: "status of Observe",
         before: None,
         method: path::OBSERVE,
-        applies: |mismatch, difference| mismatch.answers[1].is_ok() && a_reports(difference, DENIED),
-        reason: "detcd reports a missing permission; etcd ends the stream without an error",
+        applies: |mismatch, difference| {
+            let is_refused = [DENIED, "invalid auth token"].iter().any(|error| a_reports(difference, error));
+            mismatch.answers[1].is_ok() && is_refused
+        },
+        reason: "detcd reports a missing permission or an invalid token; etcd ends the stream without an error",
     },
     KnownDifference {
         name: "sort order",

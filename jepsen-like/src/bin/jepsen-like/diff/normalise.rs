@@ -37,6 +37,9 @@ impl Normaliser {
                         .for_each(hide_server_chosen_id);
                     sort(message, "leases");
                 }
+                // etcd keeps its alarms in a map.
+                path::STATUS => sort(message, "errors"),
+                path::ALARM => sort(message, "alarms"),
                 path::AUTHENTICATE => hide_token(message),
                 path::RANGE => sort_equal_pairs(request, message),
                 path::RANGE_STREAM => {
@@ -112,6 +115,7 @@ fn sort(message: &mut DynamicMessage, name: &str) {
 fn encoded(value: &Value) -> Vec<u8> {
     match value {
         Value::Bytes(bytes) => bytes.to_vec(),
+        Value::String(text) => text.clone().into_bytes(),
         Value::Message(message) => prost::Message::encode_to_vec(message),
         _ => Vec::new(),
     }

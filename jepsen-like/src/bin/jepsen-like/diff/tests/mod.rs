@@ -157,6 +157,14 @@ fn normalisation_hides_expected_differences() {
     };
     assert!(same(path::LEASE_TIME_TO_LIVE, &request_message, left(59, &["a", "b"]), left(57, &["b", "a"])));
     assert!(!same(path::LEASE_TIME_TO_LIVE, &request_message, left(59, &["a"]), left(59, &["b"])));
+
+    let asked = request(&schema, path::STATUS, &pb::StatusRequest {});
+    let status = |errors: [&str; 2]| {
+        let typed = pb::StatusResponse { errors: errors.map(str::to_owned).into(), ..Default::default() };
+        message(&schema, path::STATUS, &typed)
+    };
+    assert!(same(path::STATUS, &asked, status(["a", "b"]), status(["b", "a"])));
+    assert!(!same(path::STATUS, &asked, status(["a", "b"]), status(["a", "c"])));
     assert!(!same(path::LEASE_TIME_TO_LIVE, &request_message, left(59, &[]), left(61, &[])));
 
     let sorted = |limit| {
