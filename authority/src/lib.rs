@@ -3,6 +3,8 @@
 //! Some gRPC libraries send the name of their target: a list of addresses, an escaped path, a whole URL. The HTTP/2
 //! library accepts only RFC 3986, so this layer overwrites an invalid value in place before the library sees it. [`value`]
 //! explains why the rest of the connection stays valid.
+//!
+//! Internal to detcd: the server and the proxy of `jepsen-like serve` use it, and its interface can change.
 mod parser;
 mod value;
 
@@ -13,6 +15,9 @@ use std::{
     task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The first bytes that a client of HTTP/2 sends.
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Maximum number of bytes held back while a value is incomplete. A longer value is passed on as it is, which bounds the
 /// memory of a client that never ends it.

@@ -1,5 +1,5 @@
 //! A streaming parser that finds the values of `:authority` in the header parser of an HTTP/2 connection.
-use super::{super::pings::PREFACE, value::repair};
+use super::{PREFACE, value::repair};
 use std::ops::Range;
 
 const FRAME_HEAD_BYTES: usize = 9;

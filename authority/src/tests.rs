@@ -1,4 +1,4 @@
-use super::{super::pings::PREFACE, *};
+use super::*;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
 const DATA: u8 = 0;

@@ -3,8 +3,8 @@
 //! The HTTP/2 library writes and flushes each DATA frame of 1 KiB or more by itself. This layer collects the frames
 //! until [`Cork::turn`] has polled the connection. Large frames go to the system at once, which joins their packets. It
 //! changes nothing for connections that are not HTTP/2.
-use super::pings::PREFACE;
 use crate::socket::SendParts;
+use detcd_authority::PREFACE;
 use std::{
     future::{Future, poll_fn},
     io::{self, IoSlice},

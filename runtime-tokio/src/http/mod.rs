@@ -1,7 +1,6 @@
 //! The client port: gRPC over HTTP/2, the JSON gateway and status pages over HTTP/1, distinguished by the connection's first
 //! bytes.
 mod access;
-mod authority;
 mod cork;
 mod gateway;
 mod metrics;

@@ -2,6 +2,7 @@
 //!
 //! The HTTP/2 library answers pings without reporting them, so this layer reads the frame headers of the connection. It
 //! ignores connections that do not start with the HTTP/2 preface.
+use detcd_authority::PREFACE;
 use std::{
     collections::BTreeSet,
     io,
@@ -14,8 +15,6 @@ use tokio::{
     time::Instant,
 };
 
-/// The first bytes of every HTTP/2 client.
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
 /// Maximum number of early pings in a row.
 const EARLY_PINGS_MAX: u32 = 2;

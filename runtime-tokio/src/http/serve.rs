@@ -1,8 +1,5 @@
 //! Accepts clients and dispatches their requests.
-use super::{
-    access::Access, authority::LenientAuthority, cork::cork, gateway, metrics::Metrics, pages,
-    pings::PingLimited, v2,
-};
+use super::{access::Access, cork::cork, gateway, metrics::Metrics, pages, pings::PingLimited, v2};
 use crate::{
     Running,
     answer::{self, Answer},
@@ -16,6 +13,7 @@ use crate::{
     threads::Reactors,
     tls::Security,
 };
+use detcd_authority::LenientAuthority;
 use detcd_driver::Level;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, service::service_fn};

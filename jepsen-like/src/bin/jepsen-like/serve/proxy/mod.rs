@@ -1,10 +1,6 @@
 //! The proxy before a member's client port. It reads gRPC calls, records them and lets faults happen to them. Everything
 //! else, such as HTTP/1.1 and unknown methods, passes unread.
 
-/// gRPC clients put any text into `:authority`, and the HTTP/2 library refuses some. The server has a layer for that, which
-/// depends on nothing else of the server. This crate must not depend on the server, so it compiles the same source.
-#[path = "../../../../../../runtime-tokio/src/http/authority/mod.rs"]
-mod authority;
 mod body;
 mod call;
 mod frames;
@@ -16,6 +12,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+use detcd_authority::{LenientAuthority, PREFACE};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Response, Uri, request};
 use hyper::body::{Body as _, Incoming};
@@ -25,16 +22,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use self::authority::LenientAuthority;
 use self::body::{Body, BoxError};
 use super::faults::Fault;
 use super::session::Session;
 use crate::etcd::path;
-
-/// The part that the layer for `:authority` expects beside it.
-mod pings {
-    pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-}
 
 const STREAM_WINDOW: u32 = 1 << 24;
 const CONNECTION_WINDOW: u32 = 1 << 26;
@@ -137,7 +128,7 @@ async fn is_http2(stream: &TcpStream) -> std::io::Result<bool> {
         if seen == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
-        if start[..seen] != pings::PREFACE[..seen] {
+        if start[..seen] != PREFACE[..seen] {
             return Ok(false);
         }
         if seen == start.len() {
