@@ -220,7 +220,9 @@ fn short(text: &str, most: usize) -> String {
     }
 }
 
-fn escaped(text: &str) -> String {
+/// Escapes text for HTML and XML, in elements and in attributes with double quotes.
+#[doc(hidden)]
+pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
