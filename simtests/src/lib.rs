@@ -1,48 +1,27 @@
 //! Simulated runs of whole clusters: real members, clients, faults and checkers, all from one seed.
 //!
-//! A seed is drawn into a [`plan::Plan`]. [`run::run`] runs it and returns an [`outcome::Outcome`]: a verdict, and a
-//! digest of everything that happened. `etcdsim` is the command line ([`cli`]).
+//! The modules follow the data, and each uses only those before it:
+//! 1. [`plan`]: a seed is drawn into a [`plan::Plan`].
+//! 2. [`world`]: members, clients and faults carry out the plan, and report what happens.
+//! 3. [`check`]: invariants and checkers observe the world.
+//! 4. [`run`]: connects the world and the checks, and returns a [`run::Outcome`].
+//! 5. [`report`]: summaries, pages and explanations of outcomes.
+//! 6. [`search`] looks for failures and shrinks them. [`recordings`] replays what `etcd --record` wrote.
+//! 7. [`cli`]: the command line of `etcdsim`.
+//!
+//! This crate is internal to detcd: its API may change in any release.
 
-mod actors;
 #[cfg(test)]
 mod api_fields;
-pub mod auto_compaction;
-pub mod checkers;
+pub mod check;
 pub mod cli;
-pub mod client;
-pub mod cluster;
-pub mod corpus;
-mod draw;
-mod explain;
-pub mod explore;
-mod final_checks;
-mod flag;
-mod harness;
-pub mod invariants;
-mod limits;
-pub mod lives;
-mod membership;
-pub mod nemesis;
-pub mod origin;
-pub mod outcome;
-pub mod pace;
-mod parts;
+mod old_names;
 pub mod plan;
-pub mod probes;
-pub mod profile;
-mod protobuf;
-mod quoted;
-pub mod reference;
+pub mod recordings;
 pub mod report;
 pub mod run;
-pub mod seeded_bugs;
-pub mod shrink;
-pub mod spec;
-pub mod token;
-mod trials;
-pub mod verdict;
-pub mod workload;
+pub mod search;
+pub mod world;
 
-/// The names of version 0.1.0, for programs written against it.
 #[doc(hidden)]
-pub use self::{auto_compaction as upkeep, checkers as judge, run as story, seeded_bugs as museum};
+pub use old_names::*;

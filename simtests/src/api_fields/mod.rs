@@ -5,8 +5,8 @@ mod schema;
 
 use self::schema::{Schema, Sent};
 use crate::{
-    client::watcher::WatchOptions,
-    workload::{Mix, Step, Workload},
+    world::client::watcher::WatchOptions,
+    world::workload::{Mix, Step, Workload},
 };
 use detcd_jepsen_like::{
     history::{Outcome, Request, messages},

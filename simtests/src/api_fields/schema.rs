@@ -1,5 +1,5 @@
 //! The messages of .proto files, as far as it takes to name the fields of an encoded message.
-use crate::protobuf::{Value, fields};
+use crate::check::protobuf::{Value, fields};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]

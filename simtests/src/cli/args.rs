@@ -1,9 +1,11 @@
 //! Parsers of arguments, and the options that all commands share that run seeds.
 use crate::{
-    profile::Profile,
+    plan::{
+        profile::Profile,
+        token::{Engine, Token, parse_seed},
+    },
     report::{How, Summary},
     run::{Options, SpecChecks},
-    token::{Engine, Token, parse_seed},
 };
 use clap::{Args, ValueEnum};
 use detcd_core::{SeededBug, SeededBugs};

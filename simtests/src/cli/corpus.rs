@@ -8,10 +8,12 @@ use super::{
     subject::{Selected, select},
 };
 use crate::{
-    corpus::{self, Entry},
-    profile::Profile,
+    plan::{
+        profile::Profile,
+        token::{Engine, Token},
+    },
     report::{Failure, How, Stored, Summary},
-    token::{Engine, Token},
+    search::corpus::{self, Entry},
 };
 use clap::{Args, Subcommand};
 use std::{

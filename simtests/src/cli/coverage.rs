@@ -2,7 +2,7 @@
 //! nothing.
 use super::{CLEAN, Error, VIOLATION, merge};
 use crate::{
-    profile::Profile,
+    plan::profile::Profile,
     report::{Summary, is_fault, never},
 };
 use clap::Args;

@@ -1,9 +1,8 @@
 //! `etcdsim explain`: leads from a failure to its cause.
 use super::{BROKEN, CLEAN, Error, UNKNOWN, VIOLATION, args, subject::Subject};
 use crate::{
-    explain::{Detail, explain},
-    run::{self, Options, Verdict},
-    trials::Trials,
+    report::explain::{Detail, explain},
+    run::{self, Options, Verdict, trials::Trials},
 };
 use clap::Args;
 use std::{

@@ -1,9 +1,9 @@
 //! `etcdsim run --explore`: the threads of a pool share one search.
 use super::pool::Task;
 use crate::{
-    explore::{Attempt, Search},
     report::Stored,
     run::{Options, Outcome},
+    search::explore::{Attempt, Search},
 };
 use detcd_runtime_sim::RecordedChoices;
 use std::sync::{Mutex, MutexGuard, PoisonError};

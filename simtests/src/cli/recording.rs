@@ -1,9 +1,9 @@
 //! `etcdsim replay DIR`: plays the recordings of members again.
 use super::{BROKEN, CLEAN, Error, VIOLATION};
 use crate::{
-    lives::{self, Broken, End, Events, Folder, Incident, Replay, Stop, Summary, format_time},
+    check::verdict::Verdict,
+    recordings::{self, Broken, End, Events, Folder, Incident, Replay, Stop, Summary, format_time},
     report::Outputs,
-    verdict::Verdict,
 };
 use detcd_driver::recorder::Head;
 use detcd_runtime_sim::Digest;
@@ -23,7 +23,7 @@ pub struct Wish<'a> {
 /// Parses the number of a turn, or a time as in logs.
 pub fn stop(text: &str) -> Result<Stop, String> {
     let turn = text.parse().ok().map(Stop::Turn);
-    turn.or_else(|| lives::parse_time(text).map(Stop::Time))
+    turn.or_else(|| recordings::parse_time(text).map(Stop::Time))
         .ok_or_else(|| "expected the number of a turn, or a time such as 2026-01-31T03:04:05.678Z".to_owned())
 }
 
@@ -82,10 +82,10 @@ fn introduce(head: &Head) {
 /// The member's state behind its last turn, with the inputs and effects of that turn.
 fn show(replay: &Replay<'_>) {
     let Some(player) = &replay.player else { return };
-    print!("{}", lives::state(replay.summary.at, player.replica()));
-    print_some("given", player.last_inputs().iter().map(lives::input));
+    print!("{}", recordings::state(replay.summary.at, player.replica()));
+    print_some("given", player.last_inputs().iter().map(recordings::input));
     if let Some(last) = &replay.last {
-        print_some("decided", last.effects.iter().filter_map(lives::effect));
+        print_some("decided", last.effects.iter().filter_map(recordings::effect));
     }
 }
 

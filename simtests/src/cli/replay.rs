@@ -5,7 +5,7 @@ use super::{
     subject::{Case, Subject, case},
 };
 use crate::{
-    lives::{self, Stop},
+    recordings::{self, Stop},
     report::{Failure, How, Outputs},
     run::{self, Choices, Options, Outcome, Verdict},
 };
@@ -59,7 +59,7 @@ version is another, or the run differs from the file.";
 
 impl Replay {
     pub(super) fn run(&self) -> Result<u8, Error> {
-        if !self.others.is_empty() || lives::is_recording(Path::new(&self.subject.what)) {
+        if !self.others.is_empty() || recordings::is_recording(Path::new(&self.subject.what)) {
             let mut paths = vec![PathBuf::from(&self.subject.what)];
             paths.extend(self.others.iter().cloned());
             let stop = self.at.unwrap_or_default();
@@ -110,7 +110,7 @@ impl Replay {
     }
 
     /// Runs another seed without seeded bugs, to compare with. None if `other` is a file.
-    fn other(&self, other: &str) -> Option<crate::report::recording::Recording> {
+    fn other(&self, other: &str) -> Option<crate::run::recording::Recording> {
         let case = case(other, self.subject.profile, self.subject.sim, How::default()).ok()?;
         let options = Options { bugs: SeededBugs::NONE, record: true, ..case.options };
         Some(*run::run_plan_with(case.plan, options, Choices::Draw).outcome.recording?)

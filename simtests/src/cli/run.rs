@@ -7,12 +7,10 @@ use super::{
     pool::{Done, Pool, Task, cpu_time},
 };
 use crate::{
-    plan::Plan,
-    profile::Profile,
+    plan::{Plan, profile::Profile, token::Engine},
     report::{Failure, How, Mode, Progress, Summary},
     run::{self, Choices, Options},
-    shrink,
-    token::Engine,
+    search::shrink,
 };
 use clap::{Args, ValueEnum};
 use std::{

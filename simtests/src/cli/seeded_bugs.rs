@@ -4,13 +4,13 @@ use super::{
     args::{self, Shard, seeded},
 };
 use crate::{
+    plan::token::Engine,
     run::Options,
-    seeded_bugs::{
+    search::seeded_bugs::{
         catalogue::{BUGS, Entry},
         hunt::{Effort, Finds, hunt},
         page::{Figures, page},
     },
-    token::Engine,
 };
 use clap::Args;
 use detcd_core::{SeededBug, SeededBugs};

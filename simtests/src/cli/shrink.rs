@@ -2,7 +2,7 @@
 use super::{BROKEN, CLEAN, Error, UNKNOWN, args, subject::Subject};
 use crate::{
     report::Failure,
-    shrink::{self, faults, in_one_line},
+    search::shrink::{self, faults, in_one_line},
 };
 use clap::Args;
 use std::{

@@ -4,11 +4,13 @@ use super::{
     args::{self, HowArgs},
 };
 use crate::{
-    plan::Plan,
-    profile::Profile,
+    plan::{
+        Plan,
+        profile::Profile,
+        token::{Engine, Token, parse_seed},
+    },
     report::{Failure, How},
     run::{self, Choices, Options},
-    token::{Engine, Token, parse_seed},
 };
 use clap::Args;
 use std::{

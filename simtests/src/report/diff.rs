@@ -1,5 +1,5 @@
 //! Finds the first event that differs between two runs. Later differences follow from it or from its cause.
-use super::recording::Recording;
+use crate::run::recording::Recording;
 use std::fmt;
 
 /// Lines to show before and after the difference.

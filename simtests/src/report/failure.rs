@@ -1,9 +1,8 @@
 //! A failed run: the line that is printed, and the file that is saved.
 use super::fingerprint::{fingerprint, shape};
 use crate::{
-    plan::Plan,
+    plan::{Plan, token::Token},
     run::{self, Options, Outcome, RecordedRun, Verdict},
-    token::Token,
 };
 use detcd_runtime_sim::{HAS_MADSIM, RecordedChoices};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! Reports. Of many runs: progress, one line per failure, and a summary. Of one run: a [`recording::Recording`], and a
-//! page, exports or a comparison made from it.
-pub mod derive;
+//! Reports. Of many runs: progress, one line per failure, and a summary. Of one run: a page, exports, an explanation
+//! or a comparison, made from its [`Recording`](crate::run::recording::Recording).
 pub mod diff;
+pub(crate) mod explain;
 pub mod export;
 mod failure;
 mod fingerprint;
@@ -9,10 +9,7 @@ mod junit;
 mod never;
 mod outputs;
 pub mod page;
-pub mod points;
 mod progress;
-pub mod recorder;
-pub mod recording;
 mod summary;
 mod text;
 

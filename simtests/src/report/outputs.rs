@@ -3,8 +3,8 @@ use super::{
     diff::{self, diverge},
     export::{self, Format},
     page::page,
-    recording::Recording,
 };
+use crate::run::recording::Recording;
 use clap::Args;
 use std::{
     fs,

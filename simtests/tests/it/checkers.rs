@@ -16,12 +16,12 @@ use detcd_runtime_sim::{
     Happening, Keep, Setup, Trouble, World, WorldHandle, clock::Clock, links::Weather, perform,
 };
 use detcd_simtests::{
-    checkers::{self, Answered, Chronicle, Expected, Leases, Linear, Seen, Watched, Work, fenced},
-    client::{
+    check::checkers::{self, Answered, Chronicle, Expected, Leases, Linear, Seen, Watched, Work, fenced},
+    check::invariants::{Durability, OneLeaderPerTerm},
+    world::client::{
         Recorder,
-        watcher::{Start, Wish},
+        watcher::{Start, WatchOptions},
     },
-    invariants::{Durability, OneLeaderPerTerm},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -490,8 +490,8 @@ fn made(store: &Store) -> BTreeMap<i64, Vec<Record>> {
     made
 }
 
-fn wish() -> Wish {
-    Wish { key: b"k".to_vec(), range_end: b"l".to_vec(), prev_kv: true, ..Wish::default() }
+fn wish() -> WatchOptions {
+    WatchOptions { key: b"k".to_vec(), range_end: b"l".to_vec(), prev_kv: true, ..WatchOptions::default() }
 }
 
 fn reply(revision: i64, events: Vec<mvccpb::Event>) -> WatchResponse {
@@ -618,7 +618,7 @@ fn no_event_follows_progress_beyond_it() {
 fn a_watch_begins_at_its_start_revision() {
     let store = watched_store();
     let from = |start| {
-        let watched = Watched::new(Wish { start, ..wish() });
+        let watched = Watched::new(WatchOptions { start, ..wish() });
         let begin = watched.opened(0, 0, 3, -1);
         watched.hear(&WatchResponse { created: true, ..reply(3, vec![]) }).unwrap();
         (begin, watched)
@@ -644,7 +644,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
     write.put(b"k1", b"a", 0);
     write.finish();
     let run_plan = |fragment, marks: [bool; 2]| {
-        let watched = Watched::new(Wish { fragment, ..wish() });
+        let watched = Watched::new(WatchOptions { fragment, ..wish() });
         watched.hear(&WatchResponse { created: true, ..reply(1, vec![]) }).unwrap();
         for (event, mark) in events(&store, 2).into_iter().zip(marks) {
             watched.hear(&WatchResponse { fragment: mark, ..reply(2, vec![event]) })?;
@@ -668,7 +668,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
 fn a_watch_that_starts_below_a_compaction_is_cancelled() {
     let store = watched_store();
     let opened = |compacted| {
-        let watched = Watched::new(Wish { start: Start::Past(3), ..wish() });
+        let watched = Watched::new(WatchOptions { start: Start::Past(3), ..wish() });
         assert_eq!(watched.opened(0, 0, 5, compacted), 2);
         watched.hear(&WatchResponse { created: true, ..reply(5, vec![]) }).unwrap();
         watched
@@ -706,7 +706,7 @@ fn a_compaction_keeps_the_last_change_of_a_key_at_its_revision() {
     assert!(heard(vec![]).has_reached(2, &made(&store), &BTreeSet::new()));
     assert!(heard(vec![]).check(&checkers::events_of(&made(&store)), &bounds).is_err());
 
-    let puts_alone = Watched::new(Wish { no_deletes: true, ..wish() });
+    let puts_alone = Watched::new(WatchOptions { no_deletes: true, ..wish() });
     puts_alone.hear(&WatchResponse { created: true, ..reply(1, vec![]) }).unwrap();
     assert!(puts_alone.has_reached(2, &made(&store), &bounds), "the compaction has removed the put");
     assert!(!puts_alone.has_reached(2, &made(&store), &BTreeSet::new()));
@@ -716,7 +716,7 @@ fn a_compaction_keeps_the_last_change_of_a_key_at_its_revision() {
 fn fragments_are_in_order_and_optional_fields_are_requested() {
     let store = watched_store();
     let pieces = || {
-        let watched = Watched::new(Wish { fragment: true, ..wish() });
+        let watched = Watched::new(WatchOptions { fragment: true, ..wish() });
         watched.opened(0, 0, 1, 0);
         assert_eq!(watched.hear(&WatchResponse { created: true, ..reply(1, vec![]) }), Ok(true));
         watched
@@ -731,7 +731,7 @@ fn fragments_are_in_order_and_optional_fields_are_requested() {
     assert_eq!(turned.hear(&piece(3, true)), Ok(true));
     assert!(turned.hear(&piece(2, false)).is_err());
     assert!(watched(2).hear(&reply(2, events(&store, 3))).unwrap_err().contains("in a reply of revision 2"));
-    let plain = Watched::new(Wish { prev_kv: false, ..wish() });
+    let plain = Watched::new(WatchOptions { prev_kv: false, ..wish() });
     plain.opened(0, 0, 1, 0);
     plain.hear(&WatchResponse { created: true, ..reply(2, vec![]) }).unwrap();
     assert!(plain.hear(&reply(3, events(&store, 3))).unwrap_err().contains("nobody had asked"));

@@ -1,5 +1,5 @@
 //! Every entry of the corpus is valid. `cargo xtask ci` runs them, with an optimised `etcdsim`.
-use detcd_simtests::corpus;
+use detcd_simtests::search::corpus;
 
 #[test]
 fn every_entry_of_the_corpus_still_guards_something() {

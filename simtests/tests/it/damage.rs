@@ -3,10 +3,10 @@
 use detcd_core::wal::{Reader, SegmentName, Writer};
 use detcd_proto::{etcdserverpb::Metadata, raftpb};
 use detcd_simtests::{
-    invariants::entry_data,
-    nemesis::Fault,
+    check::invariants::entry_data,
     plan::Plan,
     run::{self, Options, Verdict},
+    world::nemesis::Fault,
 };
 
 fn segment() -> Vec<u8> {

@@ -2,9 +2,8 @@
 use detcd_core::SeededBugs;
 use detcd_runtime_sim::transcript::Stir;
 use detcd_simtests::{
-    profile::Profile,
+    plan::{profile::Profile, token::Engine},
     run::{self, Options, Verdict},
-    token::Engine,
 };
 use std::process::Command;
 
@@ -74,6 +73,6 @@ fn seeds_keep_their_meaning_within_a_version() {
     assert_eq!(
         meaning, "m7 5803609768467321",
         "plans are drawn in another way, or printed in another way. If drawn: raise Engine::version in \
-         simtests/src/token.rs, so that old tokens are refused. Then write down here what seeds mean now"
+         simtests/src/plan/token.rs, so that old tokens are refused. Then write down here what seeds mean now"
     );
 }

@@ -3,10 +3,8 @@ use crate::support::{Folder, etcdsim, text};
 use bytes::Bytes;
 use detcd_driver::recorder::{Group, Player};
 use detcd_simtests::{
-    profile::Profile,
-    report::recording::MemberFile,
-    run::{self, Options},
-    token::Engine,
+    plan::{profile::Profile, token::Engine},
+    run::{self, Options, recording::MemberFile},
 };
 
 /// Plays the files of one life, which must decide as before. Returns the turns and the compared states.
@@ -106,8 +104,8 @@ fn a_seeded_bug_is_found_in_the_recording_of_a_member() {
     use detcd_core::{SeededBug, SeededBugs};
     use detcd_runtime_sim::Digest;
     use detcd_simtests::{
-        lives::{Events, Folder as Recorded, Incident, Stop},
-        verdict::Verdict,
+        check::verdict::Verdict,
+        recordings::{Events, Folder as Recorded, Incident, Stop},
     };
     let folder = Folder::new("buggy-recordings");
     let bugs = SeededBugs::only(SeededBug::VoteNoSync);

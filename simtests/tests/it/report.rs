@@ -11,13 +11,18 @@ use detcd_jepsen_like::{
 };
 use detcd_simtests::{
     report::{
-        derive::{self, Role},
         diff,
         export::{self, Format, Piece},
         page::page,
-        recording::{CallResult, Recording},
     },
-    run::{self, Options, Outcome, run},
+    run::{
+        self, Options, Outcome,
+        recording::{
+            CallResult, Recording,
+            derive::{self, Role},
+        },
+        run,
+    },
 };
 use std::{collections::BTreeSet, iter::Peekable, str::Chars, sync::OnceLock};
 
@@ -91,7 +96,7 @@ fn derived_messages_and_roles_agree_with_the_counters() {
             );
         }
         // In a clean run every successful write has a point.
-        let placed = |call: &&&detcd_simtests::report::recording::Call| {
+        let placed = |call: &&&detcd_simtests::run::recording::Call| {
             // An unchanged transaction may come after a lease that ended later at its revision: the response does not
             // say whether keys were deleted.
             let history::Outcome::Ok(response) = &call.operation.outcome else { return false };

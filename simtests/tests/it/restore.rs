@@ -1,10 +1,8 @@
 //! Clusters that start from a restored snapshot or imported directories.
 use detcd_core::SeededBugs;
 use detcd_simtests::{
-    origin::Origin,
-    profile::Profile,
+    plan::{origin::Origin, profile::Profile, token::Engine},
     run::{self, Options, SpecChecks, Verdict},
-    token::Engine,
 };
 
 const OPTIONS: Options = Options {

@@ -1,8 +1,7 @@
 //! Whole runs are compared with the specification of Raft, in each simulation.
 use detcd_simtests::{
-    profile::Profile,
+    plan::{profile::Profile, token::Engine},
     run::{self, Options, SpecChecks, Verdict},
-    token::Engine,
 };
 
 fn are_explained(engine: Engine, profile: Profile, seeds: u64) {

@@ -80,7 +80,7 @@ fn a_simulator_without_a_summary_has_failed() {
 
 #[test]
 fn the_profile_has_seeds_of_each_kind() {
-    let source = crate::workspace_root().join("simtests/src/profile.rs");
+    let source = crate::workspace_root().join("simtests/src/plan/profile.rs");
     let source = std::fs::read_to_string(source).unwrap();
     let names = source.split_once("fn name(").unwrap().1.split_once("fn about(").unwrap().0;
     let names: Vec<&str> = names.split('"').skip(1).step_by(2).collect();

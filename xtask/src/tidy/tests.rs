@@ -249,7 +249,7 @@ fn an_error_text_that_etcd_does_not_have_is_found() {
 fn an_event_that_no_member_logs_is_found() {
     let table = "//! m\n    (\"became leader\", \"seen: a\"),\n    (\"became king\", \"seen: b\"),\n";
     let rust = vec![
-        Source::new("simtests/src/probes/notes.rs", table),
+        Source::new("simtests/src/check/probes/notes.rs", table),
         Source::new("core/src/note.rs", "//! m\nconst LINE: &str = \"became leader term=\";"),
     ];
     let tree = Tree { rust, other: vec![], names: vec![] };

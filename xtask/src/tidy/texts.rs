@@ -10,7 +10,7 @@ const LIST: &str = "core/tests/data/errors.txt";
 const PREFIXES: [&str; 4] = ["etcdserver: ", "auth: ", "membership: ", "mvcc: "];
 
 /// The simulator counts the events that members log. Its table has the beginning of each line.
-const EVENTS: &str = "simtests/src/probes/notes.rs";
+const EVENTS: &str = "simtests/src/check/probes/notes.rs";
 
 pub fn texts(tree: &Tree, report: Report) {
     errors(tree, report);

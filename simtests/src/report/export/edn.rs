@@ -2,7 +2,7 @@
 //!
 //! Jepsen's checkers know registers, so each key is one: `:value` is a pair of key and value, as in
 //! `jepsen.independent`. A process ends with a request of unknown outcome, and its client goes on as another process.
-use crate::report::recording::Recording;
+use crate::run::recording::Recording;
 use detcd_jepsen_like::{
     formats::{
         projection,

@@ -11,7 +11,7 @@ pub use robustness::robustness;
 pub use shiviz::shiviz;
 pub use tla::{RaftTrace, raft_trace};
 
-use super::recording::{MemberFile, Recording};
+use crate::run::recording::{MemberFile, Recording};
 use bytes::Bytes;
 use clap::ValueEnum;
 use detcd_driver::recorder::read_head;

@@ -2,9 +2,9 @@
 //! indexes counters, and faults slices.
 //!
 //! The format counts microseconds; nanoseconds are decimals.
-use crate::report::{
+use crate::run::recording::{
+    Recording,
     derive::{self, DiskState, Role},
-    recording::Recording,
 };
 use detcd_runtime_sim::{Event, event::kind_name};
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@
 //! writes their verdict means nothing, and the caller is told.
 use super::Piece;
 use crate::{
-    checkers::READER,
-    report::recording::{Call, Change, Recording, Reply, WatchStream, Watcher},
+    check::checkers::READER,
+    run::recording::{Call, Change, Recording, Reply, WatchStream, Watcher},
 };
 use detcd_jepsen_like::formats::robustness::{FIRST_READ, LeftOut};
 use detcd_jepsen_like::history::{

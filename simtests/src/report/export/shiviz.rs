@@ -3,7 +3,7 @@
 //!
 //! Hosts are members, clients, watchers and the nemesis. Clocks follow messages between members. Requests are not
 //! events of a transcript, so clients have no arrows.
-use crate::report::{derive, recording::Recording};
+use crate::run::recording::{Recording, derive};
 use detcd_runtime_sim::Event;
 use std::{collections::BTreeMap, fmt::Write};
 

@@ -1,13 +1,10 @@
 //! Exports of a small handmade run, with text that could break each format.
 use super::*;
-use crate::report::recording::{
+use crate::check::spec::TracedStep;
+use crate::run::recording::{Call, FORMAT, points::Point};
+use crate::run::recording::{
     CallResult, Change, Evidence, MemberFile, RecordedVerdict, Reply, WatchStream, Watcher,
 };
-use crate::report::{
-    points::Point,
-    recording::{Call, FORMAT},
-};
-use crate::spec::TracedStep;
 use detcd_core::raft::{
     Ballot, RoleKind,
     trace::{self, Step, Variables},

@@ -4,7 +4,7 @@
 //! A member's messages to itself are written where their meaning takes effect: a vote for itself, and what its own disk
 //! holds. Messages that a member ignores are left out, as if they were lost. The trace ends where the public
 //! specification has no action for a step; [`RaftTrace::end`] says why.
-use crate::spec::{Server, TracedStep};
+use crate::check::spec::{Server, TracedStep};
 use detcd_core::raft::{
     RoleKind,
     trace::{Point, Variables},

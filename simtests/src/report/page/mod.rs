@@ -2,11 +2,11 @@
 //!
 //! The file is a template (`page.html`) with a style sheet, two scripts and the data as JSON. The data is derived here,
 //! where it can be tested; the scripts only draw.
-use super::{
+use crate::run::recording::{
+    Recording,
     derive::{self, Flight, Track},
-    recording::Recording,
 };
-use crate::{checkers::READER, explain::in_short};
+use crate::{check::checkers::READER, report::explain::in_short};
 use serde::Serialize;
 
 const TEMPLATE: &str = include_str!("page.html");
@@ -83,7 +83,7 @@ mod tests {
     fn nasty() -> Recording {
         let event = Event::Client { client: 0, line: NASTY.to_owned() };
         Recording {
-            format: crate::report::recording::FORMAT,
+            format: crate::run::recording::FORMAT,
             title: NASTY.into(),
             members: 1,
             events: vec![Recorded { at: 5, event }],

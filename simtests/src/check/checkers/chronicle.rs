@@ -1,0 +1,191 @@
+//! State equality: members that have applied the same entries show the same revisions, changes and alarms. Every
+//! published state is compared during the run.
+//!
+//! The chronicle is also a client. It reads every key that a revision changed, soon after the change, so that the
+//! linearizability checker has evidence even for writes without an answer.
+use super::difference::{alarms as told, changes};
+use crate::world::client::Recorder;
+use detcd_core::{StateUpdate, store::Record};
+use detcd_jepsen_like::history::{
+    Change, Event, KeyValue, Outcome, RangeRequest, RangeResponse, Request, Response, messages::key_value,
+};
+use detcd_proto::etcdserverpb::AlarmMember;
+use detcd_runtime_sim::{Slot, transcript::Stir};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::Hasher,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// The client number of these reads in the history.
+pub const READER: u32 = 1_000;
+
+/// The changes of each revision, unless a compaction came first.
+pub type Made = BTreeMap<i64, Vec<Record>>;
+
+#[derive(Clone, Default)]
+pub struct Chronicle(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    /// A hash of the changes of each revision, and the first member that showed them.
+    changes: BTreeMap<i64, (u64, Slot)>,
+    records: Arc<Made>,
+    /// The revision and the alarms after so many applied entries, and the first member that showed them.
+    applied: BTreeMap<u64, (i64, Arc<Vec<AlarmMember>>, Slot)>,
+    /// The last revision compared of each member, and the life in which it was.
+    looked: BTreeMap<Slot, (u64, i64)>,
+    /// The newest revision that any member has shown.
+    newest: i64,
+    /// The newest revision that deleted something.
+    deleted: i64,
+    /// Every compaction that any member has shown.
+    bounds: BTreeSet<i64>,
+    /// The number of revisions that a second member has shown, too.
+    compared: u64,
+}
+
+impl Chronicle {
+    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Compares a published state with those of other members. Returns the difference, if there is one.
+    pub fn look(&self, member: Slot, life: u64, update: &StateUpdate, recorder: &Recorder) -> Option<String> {
+        self.with(|inner| inner.look(member, life, update, recorder))
+    }
+
+    pub fn records(&self) -> Arc<Made> {
+        self.with(|inner| inner.records.clone())
+    }
+
+    pub fn newest(&self) -> i64 {
+        self.with(|inner| inner.newest)
+    }
+
+    /// The newest revision that deleted something; 0 if none did.
+    pub fn newest_delete(&self) -> i64 {
+        self.with(|inner| inner.deleted)
+    }
+
+    /// Every compaction that any member has shown.
+    pub fn bounds(&self) -> BTreeSet<i64> {
+        self.with(|inner| inner.bounds.clone())
+    }
+
+    /// The newest compaction that any member has shown; 0 before the first.
+    pub fn compacted(&self) -> i64 {
+        self.with(|inner| inner.bounds.last().copied().unwrap_or_default())
+    }
+
+    /// The number of revisions that several members have shown.
+    pub fn compared(&self) -> u64 {
+        self.with(|inner| inner.compared)
+    }
+}
+
+impl Inner {
+    fn look(&mut self, member: Slot, life: u64, update: &StateUpdate, recorder: &Recorder) -> Option<String> {
+        let keyspace = &update.view.keyspace;
+        let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
+        let applied = update.raft_status.applied;
+        let alarms = &update.view.alarms;
+        let (known, raised, first) =
+            self.applied.entry(applied).or_insert_with(|| (revision, alarms.clone(), member));
+        if raised != alarms {
+            return Some(format!(
+                "with {applied} entries applied the alarms differ (m{}: {}, m{}: {})",
+                *first + 1,
+                told(raised),
+                member + 1,
+                told(alarms)
+            ));
+        }
+        if *known != revision {
+            return Some(format!(
+                "with {applied} entries applied m{} is at revision {known} and m{} at {revision}",
+                *first + 1,
+                member + 1
+            ));
+        }
+        if compacted > 0 {
+            self.bounds.insert(compacted);
+        }
+        let before = self.looked.insert(member, (life, revision));
+        let from = before.filter(|&(known, _)| known == life).map_or(1, |(_, revision)| revision) + 1;
+        if from > revision {
+            return None;
+        }
+        let newest = self.newest;
+        let records = Arc::make_mut(&mut self.records);
+        // Ascending, as the changes are.
+        let mut sums: Vec<(i64, Stir)> = Vec::new();
+        for record in keyspace.changes(from.max(compacted + 1)) {
+            let at = record.mod_revision();
+            if sums.last().is_none_or(|(last, _)| *last != at) {
+                sums.push((at, Stir::default()));
+            }
+            let Some((_, sum)) = sums.last_mut() else { continue };
+            sum.write_i64(record.sub());
+            sum.write_i64(record.create_revision());
+            sum.write_i64(record.version());
+            sum.write_i64(record.lease());
+            sum.write(record.key());
+            sum.write(record.value());
+            if at > newest {
+                records.entry(at).or_default().push(record.clone());
+                if record.is_tombstone() {
+                    self.deleted = at;
+                }
+            }
+        }
+        for (at, records) in records.range(newest + 1..) {
+            for (i, record) in records.iter().enumerate() {
+                // Of two changes of one key only the last is visible at the revision.
+                if records[i + 1..].iter().all(|later| later.key() != record.key()) {
+                    recorder.witness(READER, one_at(record, *at), shown(record, revision));
+                }
+            }
+        }
+        for (at, sum) in sums {
+            let sum = sum.finish();
+            let &mut (known, first) = self.changes.entry(at).or_insert((sum, member));
+            if known != sum {
+                let before = records.get(&at).map_or_else(|| "nothing".to_owned(), changes);
+                let now = changes(keyspace.changes(at).take_while(|record| record.mod_revision() == at));
+                return Some(format!(
+                    "m{} and m{} show different changes at revision {at} (m{}: {before}, m{}: {now})",
+                    first + 1,
+                    member + 1,
+                    first + 1,
+                    member + 1
+                ));
+            }
+            self.compared += u64::from(first != member);
+        }
+        self.newest = newest.max(revision);
+        None
+    }
+}
+
+fn one_at(record: &Record, revision: i64) -> Request {
+    let key = record.key().to_vec();
+    Request::Range(RangeRequest { key, revision, serializable: true, ..RangeRequest::default() })
+}
+
+fn shown(record: &Record, revision: i64) -> Outcome {
+    let kvs: Vec<KeyValue> =
+        (!record.is_tombstone()).then(|| key_value(record.to_kv())).into_iter().collect();
+    let count = kvs.len() as i64;
+    Outcome::Ok(Response::Range(RangeResponse { revision, kvs, more: false, count }))
+}
+
+/// The record as a watch tells of it.
+pub fn event(record: &Record) -> Event {
+    let kv = key_value(record.to_kv());
+    if record.is_tombstone() {
+        Event { change: Change::Delete, kv, prev_kv: None }
+    } else {
+        Event::put(kv, None)
+    }
+}

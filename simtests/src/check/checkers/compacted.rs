@@ -1,0 +1,45 @@
+//! Compactions come to their end: once nothing else happens, no member keeps records that a compaction has made
+//! unreadable, whether it was restarted in between or not.
+use crate::world::cluster::Cluster;
+use detcd_core::{KeyRange, store::Keyspace};
+
+/// Waits until every member has removed what is compacted, and returns one that does not.
+pub async fn all_removed(cluster: &Cluster) -> Option<String> {
+    let (handle, settings) = (cluster.handle(), cluster.settings());
+    let surplus = |slot| {
+        let keyspace = cluster.update(slot)?.view.keyspace.clone();
+        let surplus = keyspace.records().saturating_sub(readable(&keyspace));
+        (surplus > 0).then_some((surplus, keyspace.compact_revision()))
+    };
+    // Each pending compaction visits every record, and a slice may visit only one. Another may begin meanwhile.
+    let visits = |slot| {
+        let update = cluster.update(slot)?;
+        let keyspace = &update.view.keyspace;
+        Some(keyspace.records() * (keyspace.pending_compactions() + 1))
+    };
+    let slices = cluster.living().into_iter().filter_map(visits).max().unwrap_or(0) as u64;
+    let deadline = handle.now() + settings.compaction_pause.times(2 * slices).as_nanos() + 1_000_000_000;
+    for slot in cluster.living() {
+        while let Some((records, bound)) = surplus(slot) {
+            if handle.now() >= deadline {
+                return Some(format!(
+                    "m{} still has {records} records that the compaction at revision {bound} made unreadable",
+                    slot + 1
+                ));
+            }
+            handle.nap(20_000_000).await;
+        }
+    }
+    None
+}
+
+/// The number of records that a client can still see: changes from the compaction on, and the pairs at that time.
+fn readable(keyspace: &Keyspace) -> usize {
+    let bound = keyspace.compact_revision();
+    if bound <= 0 {
+        return keyspace.records();
+    }
+    let everything = KeyRange::all();
+    let before = keyspace.range(&everything, bound).filter(|record| record.mod_revision() < bound);
+    before.count() + keyspace.changes(bound).count()
+}

@@ -1,0 +1,186 @@
+//! Liveness and equality: after everything healed, every member answers soon, and all hold the same state.
+use super::difference::difference;
+use crate::{check::quoted::Quoted, world::cluster::Cluster};
+use detcd_core::MemberId;
+use detcd_jepsen_like::history::{History, Outcome, Request, Response};
+use detcd_proto::{etcdserverpb as pb, mvccpb};
+use detcd_runtime_sim::Slot;
+
+/// The result of waiting for convergence.
+pub enum Reach {
+    Equal,
+    /// The reason why the members are not equal yet.
+    Not(String),
+}
+
+/// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
+/// `deadline` (simulated nanoseconds).
+pub async fn converge(cluster: &Cluster, deadline: u64) -> Reach {
+    loop {
+        let obstacle = obstacle(cluster);
+        let Some(obstacle) = obstacle else { return Reach::Equal };
+        if cluster.handle().now() >= deadline
+            || cluster.handle().enter(|world| !world.violations().is_empty())
+        {
+            return Reach::Not(obstacle);
+        }
+        cluster.handle().nap(20_000_000).await;
+    }
+}
+
+/// Whether the members have nothing left to replicate.
+pub fn is_settled(cluster: &Cluster) -> bool {
+    obstacle(cluster).is_none()
+}
+
+fn obstacle(cluster: &Cluster) -> Option<String> {
+    let mut raft_statuses = Vec::new();
+    for slot in cluster.living() {
+        match cluster.update(slot) {
+            Some(update) => raft_statuses.push((slot, update.raft_status)),
+            None => return Some(format!("m{} does not run", slot + 1)),
+        }
+    }
+    let (_, first) = *raft_statuses.first()?;
+    let equal = raft_statuses.iter().all(|(_, raft_status)| {
+        (raft_status.leader, raft_status.term, raft_status.applied)
+            == (first.leader, first.term, first.applied)
+            && raft_status.commit == raft_status.applied
+    });
+    if equal && first.leader.is_some() {
+        return None;
+    }
+    // The first of these keeps the others from being equal.
+    let what = if raft_statuses.iter().any(|(_, status)| status.leader.is_none()) {
+        "a leader"
+    } else if raft_statuses
+        .iter()
+        .any(|(_, status)| (status.leader, status.term) != (first.leader, first.term))
+    {
+        "one leader and term"
+    } else {
+        "the entries to apply"
+    };
+    let name = |id: MemberId| match cluster.handle().enter(|world| world.slot_of(id)) {
+        Some(slot) => format!("leader m{}", slot + 1),
+        None => format!("leader {:x}", id.0),
+    };
+    let told = raft_statuses.iter().map(|(slot, status)| {
+        let leader = status.leader.map_or("no leader".to_owned(), name);
+        let (term, commit, applied) = (status.term, status.commit, status.applied);
+        format!("m{}: {leader}, term {term}, {commit} committed, {applied} applied", slot + 1)
+    });
+    Some(format!("no agreement on {what} ({})", told.collect::<Vec<_>>().join("; ")))
+}
+
+/// A member's complete state.
+#[derive(PartialEq)]
+struct Contents {
+    hash: u32,
+    revision: i64,
+    compacted: i64,
+    /// All users and roles.
+    auth: String,
+    kvs: Vec<mvccpb::KeyValue>,
+}
+
+impl Contents {
+    /// The parts of two answers that may differ although the views are equal.
+    fn differs(&self, other: &Contents) -> String {
+        format!(
+            "what they answer (hash {:08x} and {:08x}, revision {} and {}, compacted {} and {}, {} and {} keys)",
+            self.hash,
+            other.hash,
+            self.revision,
+            other.revision,
+            self.compacted,
+            other.compacted,
+            self.kvs.len(),
+            other.kvs.len()
+        )
+    }
+}
+
+/// Compares the states of all living members, which must have converged.
+pub async fn equal_state(cluster: &Cluster) -> Option<String> {
+    let mut first: Option<(Slot, Contents)> = None;
+    // A learner does not answer HashKV; `same_everywhere` covers it.
+    for slot in cluster.living().into_iter().filter(|&slot| cluster.votes(slot)) {
+        let (node, _) = cluster.node(slot)?;
+        let everything = pb::RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            serializable: true,
+            ..Default::default()
+        };
+        let (range, hash) =
+            match (node.range(everything).await, node.hash_kv(pb::HashKvRequest::default()).await) {
+                (Ok(range), Ok(hash)) => (range, hash),
+                (Err(error), _) | (_, Err(error)) => {
+                    return Some(format!("m{} does not tell its state: {error}", slot + 1));
+                }
+            };
+        let contents = Contents {
+            hash: hash.hash,
+            revision: range.header.map_or(0, |header| header.revision),
+            compacted: hash.compact_revision,
+            auth: format!("{:?}", node.latest().view.auth),
+            kvs: range.kvs,
+        };
+        match &first {
+            None => first = Some((slot, contents)),
+            Some((_, first)) if *first == contents => {}
+            Some((one, first)) => {
+                let (name, other) = (format!("m{}", one + 1), format!("m{}", slot + 1));
+                let updates = cluster.update(*one).zip(cluster.update(slot));
+                let what = updates
+                    .and_then(|(ours, theirs)| difference((&ours.view, &name), (&theirs.view, &other)));
+                let what = what.unwrap_or_else(|| first.differs(&contents));
+                return Some(format!(
+                    "{name} and {other} have applied the same entries, and differ in {what}"
+                ));
+            }
+        }
+    }
+    None
+}
+
+/// Checks that every acknowledged put is there at its revision, unless that was compacted.
+pub async fn acknowledged(cluster: &Cluster, history: &History) -> Option<String> {
+    let (node, _) = cluster.node(*cluster.living().first()?)?;
+    for op in history.ops() {
+        let (Request::Put(put), Outcome::Ok(Response::Put(answer))) = (&op.request, &op.outcome) else {
+            continue;
+        };
+        let request = pb::RangeRequest {
+            key: put.key.clone().into(),
+            revision: answer.revision,
+            serializable: true,
+            ..Default::default()
+        };
+        let found = match node.range(request).await {
+            Ok(response) => response.kvs.into_iter().next(),
+            Err(detcd_core::ClientError::Compacted) => continue,
+            Err(error) => {
+                return Some(format!("a read of revision {} was refused: {error}", answer.revision));
+            }
+        };
+        let is_there = |kv: &mvccpb::KeyValue| {
+            kv.mod_revision == answer.revision
+                && kv.key == put.key
+                && (put.ignore_value || kv.value == put.value)
+        };
+        if !found.as_ref().is_some_and(is_there) {
+            let instead = found.map_or("no value".to_owned(), |kv| {
+                format!("{} of revision {}", Quoted(&kv.value), kv.mod_revision)
+            });
+            return Some(format!(
+                "put {}={} was acknowledged at revision {} and is not there (the key has {instead})",
+                Quoted(&put.key),
+                Quoted(&put.value),
+                answer.revision
+            ));
+        }
+    }
+    None
+}

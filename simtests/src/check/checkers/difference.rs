@@ -1,0 +1,169 @@
+//! The first part in which two states differ, with the values of both.
+use crate::check::quoted::Quoted;
+use detcd_core::{KeyRange, View, store::Record};
+use detcd_proto::{
+    authpb,
+    etcdserverpb::{AlarmMember, AlarmType},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+/// A part of a state. The first that differs is reported, so causes come before what follows from them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Compaction,
+    /// A revision and the position in it.
+    Change(i64, i64),
+    /// A key as it was at the compaction.
+    Key(Vec<u8>),
+    Revision,
+    Lease(i64),
+    Authentication,
+    User(String),
+    Role(String),
+    Member(String),
+    Removed(String),
+    Alarm(String),
+    ClusterVersion,
+    Downgrade,
+    Hash,
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Part::Compaction => f.write_str("the compacted revision"),
+            Part::Change(revision, _) => write!(f, "revision {revision}"),
+            Part::Key(key) => write!(f, "key {}", Quoted(key)),
+            Part::Revision => f.write_str("the newest revision"),
+            Part::Lease(id) => write!(f, "lease {id}"),
+            Part::Authentication => f.write_str("authentication"),
+            Part::User(name) => write!(f, "user \"{name}\""),
+            Part::Role(name) => write!(f, "role \"{name}\""),
+            Part::Member(name) => write!(f, "member {name}"),
+            Part::Removed(name) => write!(f, "removed member {name}"),
+            Part::Alarm(text) => write!(f, "alarm {text}"),
+            Part::ClusterVersion => f.write_str("the cluster version"),
+            Part::Downgrade => f.write_str("the downgrade"),
+            Part::Hash => f.write_str("the hash of all keys"),
+        }
+    }
+}
+
+/// Returns `revision 41 (m1: put "k3"="a", m2: nothing)`, or None if both are equal.
+pub fn difference((one, name): (&View, &str), (other, other_name): (&View, &str)) -> Option<String> {
+    let (ours, theirs) = (parts(one), parts(other));
+    let all: BTreeSet<&Part> = ours.keys().chain(theirs.keys()).collect();
+    let part = all.into_iter().find(|part| ours.get(part) != theirs.get(part))?;
+    let value = |parts: &BTreeMap<Part, String>| parts.get(part).cloned().unwrap_or("nothing".into());
+    Some(format!("{part} ({name}: {}, {other_name}: {})", value(&ours), value(&theirs)))
+}
+
+fn parts(view: &View) -> BTreeMap<Part, String> {
+    let keyspace = &view.keyspace;
+    let bound = keyspace.compact_revision();
+    let mut parts = BTreeMap::from([
+        (Part::Compaction, bound.to_string()),
+        (Part::Revision, keyspace.revision().to_string()),
+        (Part::Hash, format!("{:08x}", keyspace.hash_kv(0).map_or(0, |hash| hash.hash))),
+        (Part::Authentication, authentication(view)),
+    ]);
+    for record in keyspace.changes(0) {
+        parts.insert(Part::Change(record.mod_revision(), record.sub()), change(record));
+    }
+    if bound > 0 {
+        for record in keyspace.range(&KeyRange::all(), bound) {
+            parts.insert(Part::Key(record.key().to_vec()), change(record));
+        }
+    }
+    for (&id, lease) in view.leases.iter() {
+        let keys: Vec<String> = lease.keys().map(|key| Quoted(key).to_string()).collect();
+        let left = if lease.remaining_ttl > 0 {
+            format!(", {} left at the last checkpoint", lease.remaining_ttl)
+        } else {
+            String::new()
+        };
+        let keys = if keys.is_empty() { "no key".to_owned() } else { keys.join(" ") };
+        parts.insert(Part::Lease(id), format!("{} s{left}, on {keys}", lease.ttl));
+    }
+    for (name, user) in view.auth.users() {
+        let text = format!("roles {:?}, password {}", user.roles(), Quoted(user.password_hash()));
+        parts.insert(Part::User(String::from_utf8_lossy(name).into_owned()), text);
+    }
+    for (name, role) in view.auth.roles() {
+        let permissions: Vec<String> = role.permissions().iter().map(permission).collect();
+        parts.insert(Part::Role(String::from_utf8_lossy(name).into_owned()), permissions.join(" "));
+    }
+    let name = |id: u64| {
+        let member = view.members.iter().find(|member| member.id.0 == id && !member.name.is_empty());
+        member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
+    };
+    for member in view.members.iter() {
+        let kind = if member.is_learner { "learner" } else { "voter" };
+        let text = format!(
+            "{kind} {:?} at {} for clients at {}",
+            member.name,
+            member.peer_urls.join(" "),
+            member.client_urls.join(" ")
+        );
+        parts.insert(Part::Member(format!("{:x}", member.id.0)), text);
+    }
+    for id in view.removed.iter() {
+        parts.insert(Part::Removed(format!("{:x}", id.0)), "removed".into());
+    }
+    for alarm in view.alarms.iter() {
+        parts.insert(Part::Alarm(format!("{} of {}", kind(alarm), name(alarm.member_id))), "active".into());
+    }
+    let versions = [(Part::ClusterVersion, &view.cluster_version), (Part::Downgrade, &view.downgrade)];
+    parts.extend(versions.into_iter().filter_map(|(part, text)| Some((part, text.as_deref()?.clone()))));
+    parts
+}
+
+fn authentication(view: &View) -> String {
+    let auth = &view.auth;
+    format!("{}, revision {}", if auth.is_enabled() { "enabled" } else { "disabled" }, auth.revision())
+}
+
+fn permission(permission: &authpb::Permission) -> String {
+    let kind =
+        authpb::permission::Type::try_from(permission.perm_type).map_or("?", |kind| kind.as_str_name());
+    let end = if permission.range_end.is_empty() {
+        String::new()
+    } else {
+        format!("..{}", Quoted(&permission.range_end))
+    };
+    format!("{kind} {}{end}", Quoted(&permission.key))
+}
+
+fn kind(alarm: &AlarmMember) -> &'static str {
+    AlarmType::try_from(alarm.alarm).map_or("an unknown alarm", |kind| kind.as_str_name())
+}
+
+pub fn alarms(alarms: &[AlarmMember]) -> String {
+    let told: Vec<String> =
+        alarms.iter().map(|alarm| format!("{} of {:x}", kind(alarm), alarm.member_id)).collect();
+    if told.is_empty() { "none".to_owned() } else { told.join(" and ") }
+}
+
+/// The changes of one revision.
+pub fn changes<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
+    let told: Vec<String> = records.into_iter().map(change).collect();
+    if told.is_empty() { "nothing".to_owned() } else { told.join(" and ") }
+}
+
+/// A change with everything that etcd stores of it.
+fn change(record: &Record) -> String {
+    let key = Quoted(record.key());
+    if record.is_tombstone() {
+        return format!("delete {key}");
+    }
+    let lease = if record.lease() == 0 { String::new() } else { format!(" lease {}", record.lease()) };
+    let (version, created) = (record.version(), record.create_revision());
+    format!("put {key}={}{lease} version {version} created at {created}", Quoted(record.value()))
+}
+
+#[cfg(test)]
+#[path = "difference_tests.rs"]
+mod tests;

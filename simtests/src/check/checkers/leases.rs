@@ -1,0 +1,422 @@
+//! Leases, in four rules; the first and the third are those of [`lease::Leases`].
+//!
+//! **`lease-promise`**: a lease does not end early. It ends by the clock of the member that leads, and any may lead by
+//! then, so it is too early if by no member's clock its time to live has passed since the client asked.
+//!
+//! **`lease-late`**: a lease that no client renews ends. By the slowest clock it has run out once its time to live and
+//! an election timeout have passed since the last renewal that can have been granted, since the leader began to lead,
+//! and since it began to show the lease: a new leader starts every lease afresh, or from its last checkpoint, and one
+//! with a slow disk applies a grant long after others. After a leadership transfer the leader may have to propose the
+//! revocation again, which takes a request timeout more; a leader that bounds its uncommitted entries may refuse the
+//! revocation, which takes half a second more, and again until it can commit, so that the writes below must be half a
+//! second apart. From then on
+//! - while one member leads: a write that was asked after that time is in the log behind the revocation or in the same
+//!   turn. A second write, asked after the first was answered, is behind it for certain. A leader that has answered
+//!   both no longer shows the lease;
+//! - after everything healed: a second later no member shows the lease.
+//!
+//! Clocks run up to a twentieth too slow. If one may stand still, only the last of these applies.
+//!
+//! **`lease-truth`**: a renewal fails if a member had shown the lease to be gone before the client asked.
+//!
+//! **`lease-keys`**: in every state that a member shows, the keys attached to a lease are those that carry its id, and
+//! no key carries the id of a lease that does not exist.
+use crate::world::cluster::Cluster;
+use detcd_core::{KeyRange, Moment, Span, StateUpdate};
+use detcd_jepsen_like::check::lease::{self, Early};
+use detcd_runtime_sim::{Slot, World};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// The most real time that passes while the slowest clock counts 1000.
+const SLOWEST_PERMILLE: u64 = 1_060;
+/// A revocation's time after everything healed, in nanoseconds.
+const REVOCATION_NS: u64 = 1_000_000_000;
+
+/// The pause before a leader proposes a refused revocation again.
+const REFUSED_AGAIN: Span = Span::millis(500);
+
+/// Every member's clock, put forward by all jumps of the others. A leader may count a part of a lease's time, note the
+/// rest in a checkpoint, and leave it to the next leader: the jumps of both clocks count. Time counts twice, too, if
+/// the second clock stood still when that leader began, and catches up.
+pub fn read_clocks(world: &World) -> Vec<Moment> {
+    let clocks = || (0..world.len()).map(|slot| world.clock_of(slot));
+    let jumped = clocks().fold(Span::ZERO, |sum, clock| sum + clock.jumped());
+    clocks().map(|clock| clock.read(world.now()) + Span(jumped.0 - clock.jumped().0)).collect()
+}
+
+#[derive(Clone, Default)]
+pub struct Leases(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    /// In nanoseconds. Ends are in simulated time, promises in that of the members' clocks.
+    promises: lease::Leases,
+    /// The leases that each member shows in its present life.
+    shown: BTreeMap<Slot, (u64, BTreeSet<i64>)>,
+    shown_since: BTreeMap<(Slot, i64), u64>,
+    /// The last state of each member, by life and applied index, whose leases were compared with the keys and with
+    /// those before.
+    placed: BTreeMap<Slot, (u64, u64)>,
+    /// When a grant or a renewal of a lease can have been applied last.
+    renewed: BTreeMap<i64, u64>,
+    /// Grants and renewals in flight, per lease.
+    open: BTreeMap<i64, u32>,
+    leaders: BTreeMap<Slot, Leader>,
+    /// The first checkpoint that a leader showed of a lease, in the newest term that has one.
+    checkpoints: BTreeMap<i64, Checkpoint>,
+    /// A client asked for a leadership transfer: the leader may have dropped its own proposals.
+    transferred: bool,
+    /// A clock may stand still, so no end is late.
+    clocks_stop: bool,
+    /// A leader may refuse its own proposals.
+    refuses: bool,
+}
+
+/// The time that a lease has left, as a leader showed it. It counts in this leader's term, until the lease can have
+/// been renewed again: the next leader adds an election timeout, and may write that down.
+#[derive(Clone, Copy, Debug)]
+struct Checkpoint {
+    term: u64,
+    remaining: i64,
+    /// When the write was asked, and answered, after which the leader showed it.
+    asked_ns: u64,
+    seen_ns: u64,
+}
+
+/// When a lease has certainly run out.
+#[derive(Clone, Copy, Debug)]
+struct Due {
+    at_ns: u64,
+    /// The one that makes it earlier.
+    checkpoint: Option<Checkpoint>,
+}
+
+impl Due {
+    /// In brackets, which fingerprints ignore.
+    fn left(self, now_ns: u64) -> String {
+        self.checkpoint.map_or(String::new(), |Checkpoint { remaining, seen_ns, .. }| {
+            format!(" ({remaining} s was left {} ms ago)", now_ns.saturating_sub(seen_ns) / 1_000_000)
+        })
+    }
+}
+
+/// A member that has answered a write as the leader of its term.
+struct Leader {
+    life: u64,
+    term: u64,
+    since_ns: u64,
+    /// When each write was asked, and answered.
+    writes: Vec<(u64, u64)>,
+}
+
+/// A request that a member has answered.
+#[derive(Clone, Copy, Debug)]
+pub struct Answered {
+    pub member: Slot,
+    pub life: u64,
+    /// When it came to the member, in simulated nanoseconds.
+    pub asked_ns: u64,
+    pub now_ns: u64,
+    /// It was a write that succeeded, and the member led from its arrival on.
+    pub led_write: bool,
+    pub election: Span,
+}
+
+impl Leases {
+    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that bound
+    /// their uncommitted entries, or since authentication began after the proposal.
+    pub fn expect(&self, transfers: bool, clocks_stop: bool, refuses: bool) {
+        self.with(|inner| {
+            inner.transferred |= transfers;
+            inner.clocks_stop |= clocks_stop;
+            inner.refuses |= refuses;
+        });
+    }
+
+    /// A client asked when the members' clocks showed `asked`, and was told that the lease has `ttl` seconds.
+    pub fn promise(&self, lease: i64, asked: Vec<Moment>, ttl: i64) {
+        let ttl = Span::secs(u64::try_from(ttl).unwrap_or(0));
+        self.with(|inner| inner.promises.promise(lease, nanoseconds(&asked), ttl.as_nanos()));
+    }
+
+    /// The number of promises, and of leases whose end was seen.
+    pub fn checked(&self) -> (u64, u64) {
+        self.with(|inner| (inner.promises.promises(), inner.promises.ended() as u64))
+    }
+
+    /// A client is about to revoke a lease.
+    pub fn revoke(&self, lease: i64) {
+        self.with(|inner| inner.promises.revoke(lease));
+    }
+
+    /// A client is about to ask for a leadership transfer.
+    pub fn transfer(&self) {
+        self.with(|inner| inner.transferred = true);
+    }
+
+    /// A client is about to ask for a lease, or to renew it.
+    pub fn ask(&self, lease: i64) {
+        self.with(|inner| *inner.open.entry(lease).or_default() += 1);
+    }
+
+    /// The request is over; it can be applied until `until_ns`.
+    pub fn asked(&self, lease: i64, until_ns: u64) {
+        self.with(|inner| {
+            if let Some(open) = inner.open.get_mut(&lease) {
+                *open = open.saturating_sub(1);
+            }
+            let renewed = inner.renewed.entry(lease).or_default();
+            *renewed = (*renewed).max(until_ns);
+        });
+    }
+
+    /// A client was told that there is no such lease, which a member had shown before the client asked. Returns why
+    /// that is too early, given the members' clocks.
+    pub fn denied(&self, lease: i64, clocks: &[Moment]) -> Option<String> {
+        let Early { passed, ttl } = self.with(|inner| inner.promises.early(lease, &nanoseconds(clocks)))?;
+        Some(format!(
+            "somebody was told that lease {lease} is gone, and by no clock have more than {} of its {} ms passed",
+            Span(passed).as_millis(),
+            Span(ttl).as_millis()
+        ))
+    }
+
+    /// A client asked at `asked_ns` and was told that the lease has time left. Returns why that cannot be.
+    pub fn renewed(&self, lease: i64, asked_ns: u64) -> Option<String> {
+        let before = self.with(|inner| inner.promises.gone_before(lease, asked_ns))? / 1_000_000;
+        Some(format!(
+            "lease {lease} was gone for {before} ms when somebody asked for it, and was told that it lives"
+        ))
+    }
+
+    /// Checks the state of a member that has answered. Returns the broken rule, and how.
+    pub fn look(
+        &self,
+        update: &StateUpdate,
+        answered: Answered,
+        clocks: impl Fn() -> Vec<Moment>,
+    ) -> Option<(&'static str, String)> {
+        // One state of a member needs one look, however many answers it gives.
+        let state = (answered.life, update.raft_status.applied);
+        let is_known = self.with(|inner| inner.placed.get(&answered.member) == Some(&state));
+        let early = || self.with(|inner| inner.early(update, answered, clocks));
+        let early = if is_known { None } else { early().map(|text| ("lease-promise", text)) };
+        let late = || self.with(|inner| inner.late(update, answered)).map(|text| ("lease-late", text));
+        let keys = || {
+            if is_known {
+                return None;
+            }
+            self.with(|inner| inner.placed.insert(answered.member, state));
+            misplaced(update).map(|text| ("lease-keys", format!("at m{}: {text}", answered.member + 1)))
+        };
+        early.or_else(late).or_else(keys)
+    }
+
+    /// A lease that a member shows although it had time to be revoked since `led_ns`, when everything was well.
+    pub fn overdue(&self, update: &StateUpdate, led_ns: u64, now_ns: u64, election: Span) -> Option<String> {
+        let term = update.raft_status.term;
+        update.view.leases.iter().find_map(|(&lease, granted)| {
+            let due = self.with(|inner| inner.due(lease, granted.ttl, (led_ns, term), now_ns, election));
+            let late_ns = now_ns.checked_sub(due.at_ns + REVOCATION_NS)?;
+            let (ttl, late) = (granted.ttl, late_ns / 1_000_000);
+            let left = due.left(now_ns);
+            Some(format!("still shows lease {lease} of {ttl} s{left}, {late} ms after it had to be gone"))
+        })
+    }
+}
+
+fn nanoseconds(clocks: &[Moment]) -> Vec<u64> {
+    clocks.iter().map(|clock| clock.0).collect()
+}
+
+impl Inner {
+    /// Compares the leases with those that the member showed before.
+    fn early(
+        &mut self,
+        update: &StateUpdate,
+        answered: Answered,
+        clocks: impl Fn() -> Vec<Moment>,
+    ) -> Option<String> {
+        let Answered { member, life, now_ns, .. } = answered;
+        let shows = || update.view.leases.iter().map(|(&lease, _)| lease);
+        if self
+            .shown
+            .get(&member)
+            .is_some_and(|(known, before)| *known == life && shows().eq(before.iter().copied()))
+        {
+            return None;
+        }
+        let shows: BTreeSet<i64> = shows().collect();
+        let before = self.shown.insert(member, (life, shows.clone()));
+        let before = before.filter(|(known, _)| *known == life).map(|(_, before)| before);
+        for &lease in
+            shows.iter().filter(|lease| before.as_ref().is_none_or(|before| !before.contains(lease)))
+        {
+            self.shown_since.insert((member, lease), now_ns);
+        }
+        let before = before?;
+        let mut early = None;
+        for &lease in before.difference(&shows) {
+            self.promises.end(lease, now_ns);
+            if let Some(Early { passed, ttl }) = self.promises.early(lease, &nanoseconds(&clocks())) {
+                early = Some(format!(
+                    "lease {lease} is gone from m{}, and by no clock have more than {} of its {} ms passed",
+                    member + 1,
+                    Span(passed).as_millis(),
+                    Span(ttl).as_millis()
+                ));
+            }
+        }
+        early
+    }
+
+    /// A lease that a leader shows though it had to revoke it.
+    fn late(&mut self, update: &StateUpdate, answered: Answered) -> Option<String> {
+        let Answered { member, life, asked_ns, now_ns, led_write, election } = answered;
+        if !led_write || self.clocks_stop {
+            return None;
+        }
+        let term = update.raft_status.term;
+        let new = || Leader { life, term, since_ns: now_ns, writes: Vec::new() };
+        let leader = self.leaders.entry(member).or_insert_with(new);
+        if (leader.life, leader.term) != (life, term) {
+            *leader = new();
+        }
+        // The leader may have refused the revocation until it could commit the first write.
+        let pause_ns = if self.refuses { at_the_slowest(REFUSED_AGAIN) } else { 0 };
+        let led_ns = leader.since_ns;
+        let before = leader.writes.iter().filter(|write| write.1 + pause_ns <= asked_ns);
+        let settled = before.map(|write| write.0).max();
+        leader.writes.push((asked_ns, now_ns));
+        for (&lease, granted) in update.view.leases.iter().filter(|(_, granted)| granted.remaining_ttl > 0) {
+            if self.checkpoint(lease, term, self.renewed_ns(lease, now_ns)).is_none() {
+                let remaining = granted.remaining_ttl;
+                self.checkpoints.insert(lease, Checkpoint { term, remaining, asked_ns, seen_ns: now_ns });
+            }
+        }
+        let settled = settled?;
+        for (&lease, granted) in update.view.leases.iter() {
+            let counted_ns =
+                self.shown_since.get(&(member, lease)).map_or(led_ns, |&since| led_ns.max(since));
+            let due = self.due(lease, granted.ttl, (counted_ns, term), now_ns, election);
+            if due.at_ns < settled {
+                return Some(format!(
+                    "m{} leads since {} ms ago, and still shows lease {lease} of {} s{}, {} ms after it ran out",
+                    member + 1,
+                    (now_ns - led_ns) / 1_000_000,
+                    granted.ttl,
+                    due.left(now_ns),
+                    (now_ns - due.at_ns) / 1_000_000
+                ));
+            }
+        }
+        None
+    }
+
+    /// When a lease with `ttl` seconds has certainly run out under a leader that has led this term since `led_ns` or
+    /// before.
+    fn due(&self, lease: i64, ttl: i64, (led_ns, term): (u64, u64), now_ns: u64, election: Span) -> Due {
+        let renewed = self.renewed_ns(lease, now_ns);
+        let after = |since: u64, secs: i64| {
+            let mut span = Span::secs(u64::try_from(secs).unwrap_or(0)) + election;
+            if self.transferred {
+                span = span + request_timeout(election);
+            }
+            if self.refuses {
+                span = span + REFUSED_AGAIN;
+            }
+            led_ns.max(since).saturating_add(at_the_slowest(span))
+        };
+        let whole = Due { at_ns: after(renewed, ttl), checkpoint: None };
+        let checkpoint = self.checkpoint(lease, term, renewed);
+        let rest = checkpoint.map(|noted| Due { at_ns: after(noted.seen_ns, noted.remaining), checkpoint });
+        rest.filter(|rest| rest.at_ns < whole.at_ns).unwrap_or(whole)
+    }
+
+    /// When a grant or a renewal can have been applied last.
+    fn renewed_ns(&self, lease: i64, now_ns: u64) -> u64 {
+        match self.open.get(&lease) {
+            Some(&open) if open > 0 => now_ns,
+            _ => self.renewed.get(&lease).copied().unwrap_or(0),
+        }
+    }
+
+    /// This term's checkpoint, unless the lease can have been renewed since.
+    fn checkpoint(&self, lease: i64, term: u64, renewed_ns: u64) -> Option<Checkpoint> {
+        let checkpoint = self.checkpoints.get(&lease).copied();
+        checkpoint.filter(|checkpoint| checkpoint.term == term && renewed_ns <= checkpoint.asked_ns)
+    }
+}
+
+/// A member's longest time to answer or to give up, by its own clock.
+fn request_timeout(election: Span) -> Span {
+    Span::secs(5) + election.times(2)
+}
+
+fn at_the_slowest(span: Span) -> u64 {
+    (span.as_nanos() / 1_000).saturating_mul(SLOWEST_PERMILLE)
+}
+
+/// The latest time at which an unanswered renewal can be applied: a follower forwards it for up to a request timeout,
+/// and the leader may hold it for as long again.
+pub fn unheard_until(now_ns: u64, election: Span) -> u64 {
+    now_ns.saturating_add(at_the_slowest(request_timeout(election).times(2)))
+}
+
+/// A key whose lease disagrees with the lease's keys.
+fn misplaced(update: &StateUpdate) -> Option<String> {
+    let (table, keyspace) = (&update.view.leases, &update.view.keyspace);
+    for record in keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0) {
+        let (id, key) = (record.lease(), record.key());
+        let Some(lease) = table.get(id) else {
+            return Some(format!("{} carries lease {id}, which is gone", key.escape_ascii()));
+        };
+        if !lease.keys().any(|attached| attached == key) {
+            return Some(format!("{} carries lease {id} and does not hang on it", key.escape_ascii()));
+        }
+    }
+    let mut attached = table.iter().flat_map(|(&id, lease)| lease.keys().map(move |key| (id, &key[..])));
+    let carries = |id: i64, key: &[u8]| keyspace.get(key, 0).is_some_and(|record| record.lease() == id);
+    let (id, key) = attached.find(|&(id, key)| !carries(id, key))?;
+    Some(format!("{} hangs on lease {id} and does not carry it", key.escape_ascii()))
+}
+
+/// After everything healed: waits until no member shows a lease, and returns one that stays too long. A member may lag
+/// for `snapshot_ns`, until it has its leader's snapshot.
+pub async fn run_out(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) -> Option<String> {
+    let (handle, election) = (cluster.handle(), cluster.settings().election);
+    let (mut terms, mut led_ns, mut late_ns) = (Vec::new(), handle.now(), None);
+    while handle.enter(|world| world.violations().is_empty()) {
+        let updates: Vec<_> =
+            cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?))).collect();
+        let now_ns = handle.now();
+        let raft_status: Vec<_> = updates
+            .iter()
+            .map(|(slot, update)| (*slot, update.raft_status.leader, update.raft_status.term))
+            .collect();
+        if raft_status != terms {
+            (terms, led_ns) = (raft_status, now_ns);
+        }
+        let late = updates.iter().find_map(|(slot, update)| {
+            let text = leases.overdue(update, led_ns, now_ns, election)?;
+            Some(format!("m{} {text}", slot + 1))
+        });
+        match late {
+            Some(text) if now_ns >= *late_ns.get_or_insert(now_ns) + snapshot_ns => return Some(text),
+            Some(_) => {}
+            None => late_ns = None,
+        }
+        if updates.iter().all(|(_, update)| update.view.leases.is_empty()) {
+            return None;
+        }
+        handle.nap(50_000_000).await;
+    }
+    None
+}

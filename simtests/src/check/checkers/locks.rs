@@ -1,0 +1,112 @@
+//! Locks and elections: [`lock::check`] on the revisions that members showed.
+use super::chronicle::{Made, event};
+use crate::world::client::lock_client::{GUARDED, PREFIX};
+use detcd_core::store::Record;
+use detcd_jepsen_like::check::{
+    lock::{self, Keys, Violation},
+    watch,
+};
+use std::sync::{Arc, Mutex, PoisonError};
+
+pub use detcd_jepsen_like::check::lock::Granted;
+
+const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
+
+/// The number of guarded writes.
+pub fn guarded_writes(records: &Made) -> u64 {
+    let is_guarded =
+        |record: &&Record| !record.is_tombstone() && KEYS.token(record.key(), record.value()).is_some();
+    records.values().flatten().filter(is_guarded).count() as u64
+}
+
+/// The first guarded write by a client that did not hold the lock.
+pub fn fenced(records: &Made) -> Option<String> {
+    let (violations, _) = lock::check(&made(records), KEYS, &[]);
+    violations.into_iter().find_map(|violation| match violation {
+        Violation::Late { revision, token, newest } => Some(format!(
+            "revision {revision} was written in turn {token}, and turn {newest} had written before"
+        )),
+        Violation::NotHeld { revision, token, queue } => {
+            let older = queue.iter().find(|(_, created)| **created < token);
+            let why = older.map_or("its key was gone".to_owned(), |(key, created)| {
+                format!("{}, created at {created}, stood before it", key.escape_ascii())
+            });
+            Some(format!("revision {revision} was written in turn {token}, and {why}"))
+        }
+        Violation::Granted { .. } => None,
+    })
+}
+
+/// Only what the lock checker looks at, but every revision.
+fn made(records: &Made) -> watch::Made {
+    let is_lock = |record: &&Record| record.key() == GUARDED || record.key().starts_with(PREFIX);
+    records.iter().map(|(&at, records)| (at, records.iter().filter(is_lock).map(event).collect())).collect()
+}
+
+/// The locks that members' services have granted in a run.
+#[derive(Clone, Default)]
+pub struct Turns(Arc<Mutex<Vec<Granted>>>);
+
+impl Turns {
+    pub fn grant(&self, granted: Granted) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(granted);
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
+    }
+
+    /// The first lock that was granted to a key that was not the oldest.
+    pub fn granted(&self, records: &Made) -> Option<String> {
+        let granted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (violations, _) = lock::check(&made(records), KEYS, &granted);
+        let index = |violation: &Violation| match violation {
+            Violation::Granted { index, .. } => Some(*index),
+            Violation::Late { .. } | Violation::NotHeld { .. } => None,
+        };
+        let wrong = &granted[violations.iter().filter_map(index).min()?];
+        Some(format!(
+            "a service said between revisions {} and {} that it is the turn of {}, and that key was not the oldest there",
+            wrong.from,
+            wrong.to,
+            wrong.key.escape_ascii()
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_core::{SeededBugs, store::Store};
+
+    /// Two queue at revisions 2 and 3; the first leaves at 4, the second at 5.
+    fn queue() -> Made {
+        let mut store = Store::new(SeededBugs::NONE);
+        let mut made = Made::new();
+        for (key, is_put) in [(b"turn/a", true), (b"turn/b", true), (b"turn/a", false), (b"turn/b", false)] {
+            let mut write = store.begin();
+            if is_put {
+                write.put(key, b"", 7);
+            } else {
+                write.delete(key);
+            }
+            let revision = write.revision();
+            made.insert(revision, write.finish().into_iter().map(|change| change.record).collect());
+        }
+        made
+    }
+
+    fn is_right(key: &[u8], from: i64, to: i64) -> bool {
+        let turns = Turns::default();
+        turns.grant(Granted { key: key.to_vec(), from, to });
+        turns.granted(&queue()).is_none()
+    }
+
+    #[test]
+    fn a_lock_is_granted_to_the_oldest_key() {
+        assert!(is_right(b"turn/a", 2, 2) && is_right(b"turn/b", 4, 4) && is_right(b"turn/b", 2, 5));
+        assert!(!is_right(b"turn/b", 3, 3), "another key is older");
+        assert!(!is_right(b"turn/b", 5, 5), "the key was deleted");
+        assert!(is_right(b"turn/b", 6, 6), "this revision is not known");
+    }
+}

@@ -1,0 +1,88 @@
+//! Bounded queues: nothing that waits inside a member grows without limit. The checker samples the sizes during the
+//! run, because a queue that overflows under faults may be empty after they end.
+use super::backlog::Backlogs;
+use crate::world::cluster::Cluster;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+/// Simulated nanoseconds between two samples.
+const EVERY_NS: u64 = 100_000_000;
+
+/// Far more than a dozen clients and four peers can have in flight, and far less than a leaking queue reaches.
+const WAITING_MAX: usize = 4_000;
+/// The same for the timers of the whole simulated world.
+const AGENDA_MAX: usize = 40_000;
+
+/// Replies that a stream may hold: the events that a member keeps for a slow client, and as many answers as requests
+/// are read ahead. A watch can be cancelled without a request, once.
+const STREAM_EVENTS_MAX: usize = 128;
+const STREAM_ANSWERS_MAX: usize = 16;
+
+/// The violation of a stream with `watches` watches that holds `waiting` replies.
+pub fn stream_fault(waiting: usize, watches: usize) -> Option<String> {
+    let most = STREAM_EVENTS_MAX + STREAM_ANSWERS_MAX + watches + 1;
+    (waiting > most).then(|| format!("{waiting} replies wait in its stream, and {most} may"))
+}
+
+/// The violation of a queue with this name and length.
+pub fn fault(name: &str, waiting: usize) -> Option<String> {
+    (waiting > WAITING_MAX).then(|| format!("{waiting} wait in the {name}, and {WAITING_MAX} are too many"))
+}
+
+/// The number of samples, and the longest queue.
+#[derive(Clone, Default)]
+pub struct Queues(Arc<Seen>);
+
+#[derive(Default)]
+struct Seen {
+    looks: AtomicU64,
+    longest: AtomicU64,
+}
+
+impl Queues {
+    pub fn looks(&self) -> u64 {
+        self.0.looks.load(Ordering::Relaxed)
+    }
+
+    pub fn longest(&self) -> u64 {
+        self.0.longest.load(Ordering::Relaxed)
+    }
+
+    pub async fn watch(self, cluster: Cluster, stopped: impl Fn() -> bool) {
+        let handle = cluster.handle().clone();
+        let joined_max = cluster.settings().limits.compactions_joined;
+        let mut backlogs = Backlogs::default();
+        while !stopped() {
+            for slot in 0..cluster.len() {
+                let Some((node, life)) = cluster.node(slot) else { continue };
+                let (loads, update) = (node.loads(), node.latest());
+                drop(node);
+                if let Some(text) = backlogs.check(slot, life, &update, joined_max) {
+                    handle.enter(|world| world.report_violation("compaction", text));
+                }
+                self.0.looks.fetch_add(1, Ordering::Relaxed);
+                let queues =
+                    [("inbox", loads.inbox), ("gate", loads.pending), ("hubs' post", loads.hub_inbox)];
+                for (name, waiting) in queues {
+                    self.0.longest.fetch_max(waiting as u64, Ordering::Relaxed);
+                    if let Some(text) = fault(name, waiting) {
+                        let text = format!("m{}: {text}", slot + 1);
+                        handle.enter(|world| world.report_violation("bounded-queues", text));
+                    }
+                }
+            }
+            handle.enter(|world| {
+                let timers = world.timers();
+                if timers > AGENDA_MAX {
+                    world.report_violation(
+                        "bounded-queues",
+                        format!("{timers} timers are set, and {AGENDA_MAX} are too many"),
+                    );
+                }
+            });
+            handle.nap(EVERY_NS).await;
+        }
+    }
+}

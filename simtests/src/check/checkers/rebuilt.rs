@@ -1,0 +1,169 @@
+//! Replay: every member's state is the one that the log makes from its first entry on, whether the member read the log
+//! or a checkpoint. The checker records the log while members write it, so it has the entries that they have removed
+//! since.
+use super::difference::difference;
+use crate::{
+    check::invariants::{FOLDER, Record, is_log, read, records},
+    plan::origin::Beginning,
+    world::cluster::Cluster,
+};
+use detcd_core::{StateUpdate, View, state::State};
+use detcd_proto::raftpb;
+use detcd_runtime_sim::{Slot, World, observer};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+type Log = BTreeMap<u64, raftpb::Entry>;
+
+#[derive(Clone, Default)]
+pub struct Rebuilt {
+    /// The newest entry that each member wrote at each index.
+    logs: Arc<Mutex<BTreeMap<Slot, Log>>>,
+    /// Entries committed before the run.
+    past: Arc<Log>,
+    /// The state after `past`, if its entries alone do not lead there.
+    view: Option<Arc<View>>,
+}
+
+impl Rebuilt {
+    /// For a run that starts with data.
+    pub fn behind(beginning: &Beginning) -> Rebuilt {
+        let past = beginning.entries.iter().map(|entry| (entry.index, entry.clone())).collect();
+        let view = beginning.view.clone().map(Arc::new);
+        Rebuilt { logs: Arc::default(), past: Arc::new(past), view }
+    }
+
+    fn appending(&self, member: Slot, bytes: &[u8]) {
+        let (records, mut logs) = (records(bytes), self.logs.lock().unwrap_or_else(PoisonError::into_inner));
+        let log = logs.entry(member).or_default();
+        for (index, term) in records.iter().filter_map(Record::checkpoint) {
+            // A checkpoint from the leader replaces a log that does not lead to it.
+            if log.get(&index).is_none_or(|entry| entry.term != term) {
+                log.clear();
+            }
+        }
+        for entry in records.iter().filter_map(Record::entry) {
+            while log.last_key_value().is_some_and(|(&last, _)| last >= entry.index) {
+                log.pop_last();
+            }
+            log.insert(entry.index, entry);
+        }
+    }
+
+    /// The last writes may be lost, and the entries that they had replaced may be there again.
+    fn booting(&self, member: Slot, world: &World) {
+        if let Some(Some(there)) = read(world.disk(member).cached(FOLDER)) {
+            let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+            let log = logs.entry(member).or_default();
+            log.split_off(&(there.last_index() + 1));
+            log.extend(there.entries.into_iter().map(|entry| (entry.index, entry)));
+        }
+    }
+
+    /// Every entry that the members have applied, if some member wrote all of them. The members must have converged.
+    pub fn log(&self, cluster: &Cluster) -> Option<BTreeMap<u64, raftpb::Entry>> {
+        let logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let updates: Vec<_> =
+            cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?))).collect();
+        let applied = updates.first()?.1.raft_status.applied;
+        // Members with the same applied index have the same log, but one that received a checkpoint has not written all
+        // of it. A member that is cut off for good may have written entries that no other has.
+        let mut log = updates
+            .iter()
+            .filter(|(_, update)| update.raft_status.applied == applied)
+            .filter_map(|(slot, _)| logs.get(slot))
+            .map(|log| self.past.iter().chain(log).map(|(&index, entry)| (index, entry.clone())).collect())
+            .find(|log: &Log| log.range(1..=applied).count() as u64 == applied)?;
+        log.split_off(&(applied + 1));
+        Some(log)
+    }
+
+    /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
+    /// which [`same_everywhere`] must have found equal.
+    pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {
+        let config = cluster.config(0);
+        let (mut state, from) = match &self.view {
+            Some(view) => (State::from_view(&config, View::clone(view)), self.past.len() as u64 + 1),
+            None => (State::new(&config), 1),
+        };
+        for (_, entry) in log.range(from..) {
+            state.apply(entry, &mut Vec::new());
+        }
+        let view = state.view();
+        let applied = log.len() as u64;
+        let mut updates = cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?)));
+        let (slot, update) = updates.find(|(_, update)| update.raft_status.applied == applied)?;
+        let parts = Shown::of(&view).differs(&Shown::of(&update.view))?;
+        let name = format!("m{}", slot + 1);
+        let what = difference((&update.view, &name), (&view, "the log")).unwrap_or(parts);
+        Some(format!(
+            "the state of {name} does not follow from its log: after {applied} entries they differ in {what}"
+        ))
+    }
+}
+
+/// Compares the states of all members with the same applied index, learners and compactions included.
+pub fn same_everywhere(cluster: &Cluster) -> Option<String> {
+    let mut first: Option<(String, Arc<StateUpdate>, Shown)> = None;
+    for slot in cluster.living() {
+        let Some(update) = cluster.update(slot) else { continue };
+        let (name, applied, shown) =
+            (format!("m{}", slot + 1), update.raft_status.applied, Shown::of(&update.view));
+        match &first {
+            None => first = Some((name, update, shown)),
+            Some((one, before, first)) if before.raft_status.applied == applied => {
+                if let Some(parts) = first.differs(&shown) {
+                    let what = difference((&before.view, one), (&update.view, &name)).unwrap_or(parts);
+                    return Some(format!("{one} and {name} differ after {applied} entries in {what}"));
+                }
+            }
+            Some(_) => {}
+        }
+    }
+    None
+}
+
+observer! {
+    impl Observer for Rebuilt (&mut self, world) {
+        Appending { member, name, bytes } if is_log(name) => { self.appending(member, bytes) }
+        Booting { member } => { self.booting(member, world) }
+    }
+}
+
+/// Characters to show before a difference.
+const CONTEXT: usize = 40;
+
+/// All parts of a view, as text.
+struct Shown([(&'static str, String); 6]);
+
+impl Shown {
+    fn of(view: &View) -> Shown {
+        let keyspace = &view.keyspace;
+        let keys = format!(
+            "revision {} compacted {} hash {:?}",
+            keyspace.revision(),
+            keyspace.compact_revision(),
+            keyspace.hash_kv(0)
+        );
+        Shown([
+            ("keys", keys),
+            ("leases", format!("{:?}", view.leases.iter().collect::<Vec<_>>())),
+            ("users and roles", format!("{:?}", view.auth)),
+            ("members", format!("{:?} {:?}", view.members, view.removed)),
+            ("alarms", format!("{:?}", view.alarms)),
+            ("versions", format!("{:?} {:?}", view.cluster_version, view.downgrade)),
+        ])
+    }
+
+    /// The first part that differs, with both texts around the difference.
+    fn differs(&self, other: &Shown) -> Option<String> {
+        let ((what, ours), (_, theirs)) = self.0.iter().zip(&other.0).find(|(one, other)| one != other)?;
+        let alike = ours.chars().zip(theirs.chars()).take_while(|(one, other)| one == other).count();
+        let part = |text: &str| {
+            text.chars().skip(alike.saturating_sub(CONTEXT)).take(3 * CONTEXT).collect::<String>()
+        };
+        Some(format!("{what} (\"{}\", and not \"{}\")", part(theirs), part(ours)))
+    }
+}

@@ -1,0 +1,10 @@
+//! The checks of a run. They observe the world, and report violations.
+pub mod checkers;
+pub mod invariants;
+pub mod pace;
+pub mod probes;
+mod protobuf;
+mod quoted;
+pub mod reference;
+pub mod spec;
+pub mod verdict;

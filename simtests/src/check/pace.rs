@@ -1,0 +1,400 @@
+//! Health: after everything has healed, a cluster without faults keeps the pace that its settings allow. A window that
+//! does not open again, or a batch of one, breaks no rule of consistency and costs only time.
+//!
+//! For this stretch links and disks lose their rare long delays, so the slowest possible run of a working cluster can
+//! be computed: [`Bound`]. Three things are measured at the leader, in simulated time: a lone write, many writes at
+//! once, and many reads at once. Retransmissions show in the number of messages.
+use crate::{
+    check::checkers::Leases,
+    plan::{Plan, UNBOUNDED_BYTES},
+    run::harness::Harness,
+    world::client::{Client, ClientSettings, Ended},
+    world::cluster::Cluster,
+    world::nemesis::PermanentFailures,
+    world::workload::Workload,
+};
+use detcd_core::Limits;
+use detcd_jepsen_like::history::{Outcome, Request};
+use detcd_runtime_sim::{
+    Concern, Event, Latency, Receiver, Rng, Slot, disk::Knobs, links::Weather, observer, oneshot,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+/// The requests sent at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Burst {
+    /// 0: the pace is not checked.
+    pub requests: u64,
+    pub value_bytes: u64,
+}
+
+impl fmt::Display for Burst {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} writes of {} bytes at once, then as many reads", self.requests, self.value_bytes)
+    }
+}
+
+/// The size of a put beyond its value: names of fields, key, header, and the entry around it.
+const PUT_BYTES: u64 = 64;
+
+/// Several times as many as a burst has requests.
+const ROOM: usize = 500;
+
+impl Burst {
+    /// Only for clusters that end the run complete: lost members, membership changes and full quotas have a pace of
+    /// their own.
+    pub fn draw(plan: &mut Plan) -> Burst {
+        let rng = &mut Rng::split(plan.seed, Concern::Plan, 40);
+        let settings = &mut plan.settings;
+        let is_complete = plan.permanent == PermanentFailures::default() && settings.spares == 0;
+        if !is_complete || settings.quota_bytes > 0 {
+            return Burst::default();
+        }
+        if rng.permille(150) {
+            // A window that shrinks shows only if the burst fills it several times, and nothing else is narrower.
+            (settings.max_message_bytes, settings.max_inflight_messages) = (300, 16);
+            settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
+            settings.snapshot_catchup_entries = settings.snapshot_catchup_entries.max(1_000);
+            settings.limits = Limits::default();
+        }
+        let Limits { inbox, requests_waiting, apply_gap, .. } = settings.limits;
+        if inbox.min(requests_waiting).min(apply_gap) < ROOM {
+            // Requests would be rejected, and messages of peers lost.
+            return Burst::default();
+        }
+        // Most bursts need a message for each request, which fills a small window.
+        let full = (settings.max_message_bytes as u64).clamp(PUT_BYTES + 10, 4_096) - PUT_BYTES;
+        let value_bytes = if rng.coin() || settings.max_inflight_messages <= 16 { full } else { 10 };
+        // More would be rejected.
+        let most = settings.max_uncommitted_bytes / 2 / (value_bytes + PUT_BYTES);
+        let requests = most.min(*rng.pick(&[16, 64, 64]));
+        // A follower that lags behind a truncated log needs a snapshot, which takes its time.
+        let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) > 4 * requests;
+        if keeps_log && requests > 1 { Burst { requests, value_bytes } } else { Burst::default() }
+    }
+
+    fn request_bytes(self) -> u64 {
+        self.value_bytes + PUT_BYTES
+    }
+
+    /// The number of messages or writes, if none may have more bytes than that.
+    fn parts(self, limit: u64) -> u64 {
+        self.requests.div_ceil((limit / self.request_bytes()).max(1))
+    }
+}
+
+/// Counts the messages of members.
+#[derive(Clone, Default)]
+pub struct Traffic(Arc<AtomicU64>);
+
+impl Traffic {
+    fn messages(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+observer! {
+    impl Observer for Traffic (&mut self, _) {
+        Sending { .. } => { self.0.fetch_add(1, Ordering::Relaxed); }
+    }
+}
+
+/// The time that a working cluster needs. Many steps in a row take their mean time, a single one its longest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bound {
+    followers: u64,
+    heartbeat_ns: u64,
+    /// One way between members.
+    link_ns: u64,
+    link_ns_max: u64,
+    /// One write to the log, durable.
+    write_ns: u64,
+    /// From a client to the leader and back.
+    client_ns_max: u64,
+    message_bytes: u64,
+    window: u64,
+    /// Large requests share a write to the log up to this size.
+    batch_bytes: u64,
+    segment_bytes: u64,
+}
+
+impl Bound {
+    pub fn of(plan: &Plan, client_link: Latency) -> Bound {
+        let (settings, disk) = (&plan.settings, &plan.disk);
+        let mean = |latency: Latency| latency.floor_ns + latency.spread_ns / 2;
+        let longest = |latency: Latency| latency.floor_ns + latency.spread_ns;
+        Bound {
+            followers: settings.members as u64 - 1,
+            heartbeat_ns: settings.heartbeat.as_nanos(),
+            link_ns: mean(plan.weather.latency),
+            link_ns_max: longest(plan.weather.latency),
+            write_ns: mean(disk.append) + mean(disk.sync) + mean(disk.answer),
+            client_ns_max: 2 * longest(client_link),
+            message_bytes: settings.max_message_bytes as u64,
+            window: settings.max_inflight_messages as u64,
+            batch_bytes: settings.max_apply_bytes as u64,
+            segment_bytes: settings.segment_bytes,
+        }
+    }
+
+    /// The time in which writes of this size, sent at once, are answered: that of the slower of leader and followers,
+    /// which work at the same time.
+    pub fn writes_ns(&self, burst: Burst) -> u64 {
+        let leader_ns = (burst.parts(self.batch_bytes) + 1) * self.write_ns + self.segments_ns(burst);
+        self.client_ns_max + leader_ns.max(self.followers_ns(burst))
+    }
+
+    /// The time in which followers write all of it. The first requests fill a window of their own. A follower may finish
+    /// another write before the one that counts.
+    fn followers_ns(&self, burst: Burst) -> u64 {
+        let windows = burst.parts(self.message_bytes).div_ceil(self.window) + 1;
+        let all_ns = windows * 2 * (self.link_ns + self.write_ns) + self.segments_ns(burst);
+        if self.followers > 0 { all_ns } else { 0 }
+    }
+
+    /// A new segment costs two more operations that wait for the disk.
+    fn segments_ns(&self, burst: Burst) -> u64 {
+        2 * (burst.requests * burst.request_bytes() / self.segment_bytes + 1) * self.write_ns
+    }
+
+    /// The time in which reads, sent at once, are answered: they share a round of heartbeats, or just miss one.
+    pub fn reads_ns(&self) -> u64 {
+        self.client_ns_max + if self.followers > 0 { 4 * self.link_ns_max } else { 0 }
+    }
+
+    /// Each entry may travel alone, and so may the news that it is committed; each append is answered. The answer to a
+    /// heartbeat may cause one more append.
+    pub fn messages(&self, requests: u64, took_ns: u64) -> u64 {
+        let heartbeats = 4 * (took_ns / self.heartbeat_ns + 2);
+        self.followers * (4 * requests + heartbeats + SLACK_MESSAGES)
+    }
+}
+
+/// The most that waits for a quorum at the end of a storm, and its smallest entries.
+const BACKLOG_BYTES: u64 = 100_000;
+const SMALL_ENTRY_BYTES: u64 = 40;
+
+/// The time that a cluster may need to commit what its clients left behind. Small entries take longest.
+pub fn backlog_ns(plan: &Plan) -> u64 {
+    let bytes = plan.settings.max_uncommitted_bytes.min(BACKLOG_BYTES);
+    let burst = Burst { requests: bytes / SMALL_ENTRY_BYTES, value_bytes: 0 };
+    Bound::of(plan, CLIENT_LINK).followers_ns(burst)
+}
+
+/// For entries that the cluster writes by itself, such as the end of a lease.
+const SLACK_MESSAGES: u64 = 20;
+
+/// With more entries of its own, a cluster has another pace: hundreds of leases may end at once.
+const OWN_ENTRIES_MAX: u64 = SLACK_MESSAGES / 4;
+
+/// How many times the bound a measurement may take, in time and in messages. Clean runs need at most all of it, so a
+/// false alarm would take three times the slowest of them; a window that has shrunk to one message takes up to four
+/// times as long.
+const MARGIN: u64 = 3;
+
+/// Checks the pace of a cluster that has converged. Returns how it is too slow.
+pub async fn check(harness: &Harness) -> Option<String> {
+    let (plan, cluster) = (&harness.plan, &harness.cluster);
+    let burst = plan.burst;
+    // Without triggers, some faults begin after everything has healed.
+    let has_late_faults = plan.faults.iter().any(|fault| fault.at_ns >= plan.storm_ns);
+    // A branch of a run may have permanent failures that its plan did not have when the burst was drawn.
+    let is_complete =
+        plan.permanent == PermanentFailures::default() && cluster.living().len() == cluster.len();
+    if burst.requests == 0 || has_late_faults || !is_complete {
+        return None;
+    }
+    let knobs = calm_down(plan, cluster);
+    let found = measure(harness, burst).await;
+    cluster.handle().enter(|world| {
+        let fine = world.links.fine();
+        world.links.set_weather(fine);
+        for (member, knobs) in knobs.into_iter().enumerate() {
+            world.disk_mut(member).knobs = knobs;
+        }
+    });
+    found
+}
+
+/// Takes the rare long delays from links and disks. Returns the disks' settings.
+fn calm_down(plan: &Plan, cluster: &Cluster) -> Vec<Knobs> {
+    let steady = |latency: Latency| Latency { tail_permille: 0, ..latency };
+    let latency = steady(plan.weather.latency);
+    cluster.handle().enter(|world| {
+        world.links.set_weather(Weather { latency, ..Weather::FINE });
+        let calm = |member: Slot| {
+            let knobs = &mut world.disk_mut(member).knobs;
+            let before = knobs.clone();
+            (knobs.append, knobs.sync, knobs.answer) =
+                (steady(before.append), steady(before.sync), steady(before.answer));
+            before
+        };
+        (0..cluster.len()).map(calm).collect()
+    })
+}
+
+/// Whether the links are still without delays, losses and repetitions beyond the usual.
+fn is_steady(cluster: &Cluster) -> bool {
+    cluster.handle().enter(|world| {
+        let link = world.links.of(0, 0);
+        link.in_order && link.latency.tail_permille + link.loss_permille + link.repeat_permille == 0
+    })
+}
+
+async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
+    let (plan, handle) = (&harness.plan, harness.cluster.handle());
+    let bound = Bound::of(plan, CLIENT_LINK);
+    // Earlier messages may still be delayed, and a lost probe is repeated after a heartbeat.
+    handle.nap(plan.weather.latency.tail_ns + plan.disk.sync.tail_ns + 4 * bound.heartbeat_ns).await;
+    let lone = Burst { requests: 1, ..burst };
+    let request = |step: usize, number: u64, reads: bool| {
+        let key = Workload::key(number % plan.keys);
+        if reads { Request::get(key) } else { Request::put(key, value(step, number, burst.value_bytes)) }
+    };
+    let steps = [
+        ("lone writes", 1, bound.writes_ns(lone), false),
+        // Repeated: a window that shrinks is still open at first.
+        ("writes of a burst", burst.requests, bound.writes_ns(burst), false),
+        ("writes of a second burst", burst.requests, bound.writes_ns(burst), false),
+        ("writes of a third burst", burst.requests, bound.writes_ns(burst), false),
+        ("reads at once", burst.requests, bound.reads_ns(), true),
+    ];
+    for (step, (what, requests, bound_ns, reads)) in steps.into_iter().enumerate() {
+        let term = term(&harness.cluster);
+        let leader =
+            harness.cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
+        let known_before = if reads {
+            harness.cluster.update(leader)?.log_position.index
+        } else {
+            committed(&harness.cluster)
+        };
+        let (begun_ns, sent_before) = (handle.now(), harness.traffic.messages());
+        let timeout_ns = MARGIN * bound_ns;
+        let answers: Vec<_> = (0..requests)
+            .map(|number| ask(harness, leader, request(step, number, reads), number, timeout_ns))
+            .collect();
+        let (mut answered, mut refused) = (0, 0);
+        for mut answer in answers {
+            match answer.until(handle, begun_ns + timeout_ns).await {
+                Some(true) => answered += 1,
+                Some(false) if handle.now() < begun_ns + timeout_ns => refused += 1,
+                _ => {}
+            }
+        }
+        let took_ns = handle.now() - begun_ns;
+        let messages = harness.traffic.messages() - sent_before;
+        let line = format!(
+            "pace: {answered} of {requests} {what} took {} us, {} us are enough; {messages} messages",
+            took_ns / 1_000,
+            bound_ns / 1_000
+        );
+        handle.enter(|world| world.record(&Event::Harness { line: &line }));
+        if refused > 0 || !is_steady(&harness.cluster) || term != self::term(&harness.cluster) {
+            // Another leader, a request that some rule forbids, or a fault that ended late and brought the plan's links
+            // back: that says nothing about the pace.
+            handle.enter(|world| world.count("judged: pace not measured"));
+            return None;
+        }
+        let messages_max = bound.messages(requests, took_ns);
+        let finding = if answered < requests {
+            format!(
+                "{answered} of {requests} {what} were answered within {} ms, and {} ms are enough for these links, disks \
+                 and settings",
+                timeout_ns / 1_000_000,
+                bound_ns / 1_000_000
+            )
+        } else if messages > MARGIN * messages_max {
+            format!("{requests} {what} cost {messages} messages, and {messages_max} are enough")
+        } else {
+            handle.enter(|world| world.count(used(took_ns, bound_ns)));
+            continue;
+        };
+        // Entries under way count as well.
+        handle.nap(bound_ns).await;
+        let written = committed(&harness.cluster).saturating_sub(known_before);
+        // A leader that was lost meanwhile shows in the next term.
+        handle.nap(4 * plan.settings.election.as_nanos()).await;
+        // Reads wait until the entries before them are applied, and the leader applies what its own disk has.
+        let most = if reads { 0 } else { OWN_ENTRIES_MAX + requests };
+        if written > most || term != self::term(&harness.cluster) {
+            handle.enter(|world| world.count("judged: pace not measured"));
+            return None;
+        }
+        return Some(finding);
+    }
+    None
+}
+
+/// The links of the clients that measure.
+const CLIENT_LINK: Latency = Latency::new(50, 300, 0, 0);
+
+/// Counts how much of the bound a working cluster needs, so that a summary shows how far false alarms are.
+fn used(took_ns: u64, bound_ns: u64) -> &'static str {
+    match 4 * took_ns / bound_ns {
+        0 => "judged: pace within a quarter of its bound",
+        1 => "judged: pace within a half of its bound",
+        2 | 3 => "judged: pace within its bound",
+        _ => "judged: pace beyond its bound",
+    }
+}
+
+fn term(cluster: &Cluster) -> Option<u64> {
+    let terms = cluster.living().into_iter().filter_map(|slot| Some(cluster.update(slot)?.raft_status.term));
+    terms.max()
+}
+
+fn committed(cluster: &Cluster) -> u64 {
+    let indexes =
+        cluster.living().into_iter().filter_map(|slot| Some(cluster.update(slot)?.raft_status.commit));
+    indexes.max().unwrap_or(0)
+}
+
+/// Unique, as every value of a run: a read shows which write it saw.
+fn value(step: usize, number: u64, bytes: u64) -> Vec<u8> {
+    let mut value = format!("pace-{step}-{number}").into_bytes();
+    value.resize(value.len().max(bytes as usize), b'.');
+    value
+}
+
+/// Sends a request to the leader from a client of its own. The answer says whether it succeeded.
+fn ask(harness: &Harness, leader: Slot, request: Request, number: u64, timeout_ns: u64) -> Receiver<bool> {
+    let mut client = Client {
+        number: CLIENT,
+        cluster: harness.cluster.clone(),
+        recorder: harness.recorder.clone(),
+        chronicle: harness.chronicle.clone(),
+        leases: Leases::default(),
+        client_settings: ClientSettings {
+            link: CLIENT_LINK,
+            loss_permille: 0,
+            timeout_ns,
+            think: Latency::new(0, 0, 0, 0),
+            stay_permille: 1000,
+            speed_spread_permille: 0,
+        },
+        rng: Rng::split(harness.plan.seed, Concern::Workload, FIRST_GENERATOR + number),
+        member: leader,
+        user: None,
+    };
+    let (done, answer) = oneshot();
+    harness.cluster.handle().spawn(async move {
+        let ended = client.perform(request).await;
+        done.send(matches!(ended, Ended::Answered(Outcome::Ok(_))));
+    });
+    answer
+}
+
+/// The number of the clients in the history.
+const CLIENT: u32 = 595;
+const FIRST_GENERATOR: u64 = 10_000;
+
+#[cfg(test)]
+#[path = "pace_tests.rs"]
+mod tests;

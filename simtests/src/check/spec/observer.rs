@@ -1,0 +1,155 @@
+//! Follows the members of a run.
+use super::{CHECKER, Log, Server, Unmet, explain, messages::leaves, next::Next};
+use crate::{check::checkers::Roster, check::invariants::LOST_CHECKPOINTS};
+use detcd_core::{
+    MemberId,
+    raft::trace::{Point, Step},
+};
+use detcd_proto::raftpb::Message;
+use detcd_runtime_sim::{Slot, World, event::kind_name, observer};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// Parts of a member's notes that it cannot read its newest checkpoint, and starts from older data.
+const OLDER_STARTS: [&str; 2] = ["store from snapshot instead", "from its beginning instead"];
+
+/// Reports the first step that no action explains.
+pub struct RaftSpec {
+    servers: BTreeMap<Slot, Server>,
+    /// The files of members that start without their checkpoints.
+    abandoned: BTreeMap<Slot, Log>,
+    roster: Roster,
+    is_done: bool,
+}
+
+impl RaftSpec {
+    pub fn new(roster: Roster) -> RaftSpec {
+        RaftSpec { servers: BTreeMap::new(), abandoned: BTreeMap::new(), roster, is_done: false }
+    }
+
+    fn step(&mut self, member: Slot, step: &Step, world: &mut World) {
+        let is_start = matches!(step.point, Point::Started);
+        // A member that is forced into a new cluster of its own treats its whole log as committed.
+        if is_start && self.roster.alone().is_some() {
+            self.servers.remove(&member);
+        }
+        let Some(server) = self.servers.get_mut(&member) else {
+            let mut server = Server::new(world.id_of(member).0, &step.after);
+            server.durable.earlier = self.abandoned.remove(&member).unwrap_or_default();
+            self.servers.insert(member, server);
+            return;
+        };
+        match explain(server, step) {
+            Ok(_) => server.adopt(step),
+            Err(unmet) => {
+                let after = Next { before: server, after: &step.after }.to_string();
+                let what = described(&step.point);
+                let text = violation(member, &what, &unmet, server, &after);
+                self.is_done = true;
+                world.report_violation(CHECKER, text);
+            }
+        }
+    }
+
+    fn sending(&mut self, from: Slot, m: &Message, world: &mut World) {
+        let Some(server) = self.servers.get(&from) else { return };
+        if let Err(unmet) = leaves(server, m) {
+            let text = violation(from, &format!("releases {}", message(m)), &unmet, server, "the same");
+            self.is_done = true;
+            world.report_violation(CHECKER, text);
+        }
+    }
+}
+
+fn violation(member: Slot, what: &str, unmet: &Unmet, before: &Server, after: &str) -> String {
+    let Unmet { action, condition } = unmet;
+    format!("m{} {what}, but {action} needs: {condition}\nbefore: {before}\nafter:  {after}", member + 1)
+}
+
+fn described(point: &Point) -> String {
+    let text = match point {
+        Point::Started => "starts",
+        Point::Received(m) => return format!("receives {}", message(m)),
+        Point::Handled => "has handled a message",
+        Point::BecameFollower => "becomes follower",
+        Point::BecamePreCandidate => "asks for a pre-vote",
+        Point::BecameCandidate => "becomes candidate",
+        Point::BecameLeader => "becomes leader",
+        Point::Appended => "appends an entry as leader",
+        Point::Committed => "advances its commit index as leader",
+        Point::Made(m) => return format!("sends {}", message(m)),
+        Point::Sent => "releases its messages",
+        Point::Writing(_) => "begins a write",
+        Point::Persisted => "has a write on its disk",
+        Point::Configured => "changes its configuration",
+        Point::Restored(_) => "takes over a snapshot",
+    };
+    text.to_owned()
+}
+
+fn message(m: &Message) -> String {
+    let Message { from, to, term, index, log_term, commit, reject, .. } = m;
+    let entries = m.entries.len();
+    format!(
+        "{} (from {} to {}, term {term}, index {index}, log term {log_term}, {entries} entries, commit {commit}, \
+         reject {reject})",
+        kind_name(m.r#type),
+        MemberId(*from),
+        MemberId(*to)
+    )
+}
+
+observer! {
+    impl Observer for RaftSpec (&mut self, world) {
+        Stepped { member, steps } if !self.is_done => {
+            world.count_many("raft: steps compared with the specification", steps.len() as u64);
+            for step in steps {
+                if !self.is_done {
+                    self.step(member, step, world);
+                }
+            }
+        }
+        Sending { from, message, .. } if !self.is_done => { self.sending(from, message, world) }
+        Wiped { member } => { self.servers.remove(&member); }
+        Noted { member, line } if line.contains(LOST_CHECKPOINTS) => {
+            if let Some(server) = self.servers.remove(&member) {
+                self.abandoned.insert(member, server.durable.into_files());
+            }
+        }
+        Noted { member, line } if OLDER_STARTS.iter().any(|text| line.contains(text)) => {
+            if let Some(server) = self.servers.get_mut(&member) {
+                server.lost_checkpoint = true;
+            }
+        }
+    }
+}
+
+/// A step of the member with this ID.
+#[derive(Clone, Debug)]
+pub struct TracedStep {
+    pub member: Slot,
+    pub id: u64,
+    pub step: Step,
+}
+
+/// Keeps every step for an export.
+#[derive(Clone, Default)]
+pub struct StepRecorder(Arc<Mutex<Vec<TracedStep>>>);
+
+impl StepRecorder {
+    pub fn take(&self) -> Vec<TracedStep> {
+        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+observer! {
+    impl Observer for StepRecorder (&mut self, world) {
+        Stepped { member, steps } => {
+            let id = world.id_of(member).0;
+            let steps = steps.iter().map(|step| TracedStep { member, id, step: step.clone() });
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(steps);
+        }
+    }
+}

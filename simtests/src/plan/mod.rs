@@ -1,0 +1,188 @@
+//! The plan of a run: the cluster, its world, its clients, and what goes wrong when. Drawn from the seed before the run
+//! begins (`draw`), and plain data: a plan can be printed, saved, shrunk and run again.
+pub mod auto_compaction;
+pub mod branch;
+pub(crate) mod draw;
+pub(crate) mod limits;
+pub mod origin;
+pub(crate) mod parts;
+pub mod profile;
+pub mod token;
+
+use crate::{
+    check::pace::Burst,
+    plan::{branch::Branches, origin::Origin},
+    world::client::{ClientSettings, lock_client::Contest, watcher::WatchOptions},
+    world::cluster::Settings,
+    world::membership::Step,
+    world::nemesis::{self, Fault, FaultKind, PermanentFailures, TriggeredFault},
+    world::workload::Mix,
+};
+use detcd_runtime_sim::{Concern, Rng, clock::Clock, disk::Knobs, links::Weather};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// More than ever waits for a quorum.
+pub(crate) const UNBOUNDED_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    pub seed: u64,
+    pub settings: Settings,
+    pub clocks: Vec<Clock>,
+    pub weather: Weather,
+    pub disk: Knobs,
+    pub clients: u32,
+    /// Clients that send nothing, so that one can be left out while the others keep their numbers and choices.
+    #[serde(default)]
+    pub idle_clients: Vec<u32>,
+    pub keys: u64,
+    /// Thousandths of the values that fill several sectors.
+    pub large_permille: u64,
+    pub mix: Mix,
+    /// Lock clients, one each.
+    #[serde(rename = "contenders", default)]
+    pub lock_clients: Vec<Contest>,
+    /// Lock clients use the Lock and Election services instead of leases and transactions.
+    #[serde(default)]
+    pub services: bool,
+    /// A client polls members for their status.
+    #[serde(rename = "looks_on", default)]
+    pub polls_status: bool,
+    /// Users with restricted permissions. Authentication is enabled if there are any.
+    #[serde(default)]
+    pub users: u32,
+    #[serde(rename = "manners")]
+    pub client_settings: ClientSettings,
+    pub watchers: Vec<WatchOptions>,
+    /// How long faults happen, in nanoseconds. Then everything heals.
+    pub storm_ns: u64,
+    #[serde(rename = "strikes")]
+    pub faults: Vec<Fault>,
+    #[serde(rename = "traps")]
+    pub triggered_faults: Vec<TriggeredFault>,
+    #[serde(rename = "doom")]
+    pub permanent: PermanentFailures,
+    #[serde(rename = "reforms", default)]
+    pub membership_changes: Vec<Step>,
+    #[serde(default)]
+    pub origin: Origin,
+    /// Members are compared with a reference model.
+    #[serde(default)]
+    pub has_model: bool,
+    /// Clients that renew a lease late, when its remaining time is being noted.
+    #[serde(default)]
+    pub lease_keepers: u32,
+    /// Measures the pace after everything has healed.
+    #[serde(default)]
+    pub burst: Burst,
+    /// Every step of Raft is compared with its specification.
+    #[serde(default)]
+    pub checks_raft_spec: bool,
+    #[serde(default)]
+    pub branches: Branches,
+}
+
+impl Plan {
+    /// Replaces triggered faults by as many at random times, to measure what triggers are worth.
+    pub fn without_aim(mut self) -> Plan {
+        let rng = &mut Rng::split(self.seed, Concern::Faults, 3);
+        let triggered_faults = std::mem::take(&mut self.triggered_faults);
+        self.faults.extend(nemesis::at_random_times(
+            rng,
+            &triggered_faults,
+            self.settings.slots(),
+            self.storm_ns,
+        ));
+        self.faults.sort_by_key(|fault| fault.at_ns);
+        self
+    }
+
+    pub fn has_leadership_transfers(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::LeadershipTransfer(_)))
+    }
+
+    pub fn stops_clocks(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Freeze(_)))
+    }
+
+    /// Whether a leader may reject proposals because too many bytes wait for a quorum.
+    pub fn fills_leaders(&self) -> bool {
+        self.settings.max_uncommitted_bytes < UNBOUNDED_BYTES
+    }
+
+    /// Checks that the plan can be run. One that was edited or shrunk may be inconsistent.
+    pub fn check(&self) -> Result<(), String> {
+        let (founders, members) = (self.settings.members, self.settings.slots());
+        if founders == 0 || self.clocks.len() != members {
+            return Err(format!("{members} members and {} clocks", self.clocks.len()));
+        }
+        if self.keys == 0 {
+            return Err("no keys".to_string());
+        }
+        if self.settings.compaction_batch == 0 {
+            return Err("compactions that visit no record never end".to_string());
+        }
+        self.settings.limits.check()?;
+        match self.faults.iter().find(|fault| fault.kind.members().iter().any(|&slot| slot >= members)) {
+            Some(fault) => Err(format!("there are {members} members, and a fault is: {fault}")),
+            None => self.permanent.check(founders, &self.faults),
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "seed      {:#x}", self.seed)?;
+        writeln!(f, "settings  {}", self.settings)?;
+        if self.origin != Origin::New {
+            writeln!(f, "origin    {}", self.origin)?;
+        }
+        writeln!(f, "weather   {}", self.weather)?;
+        writeln!(f, "disk      append {}; sync {}", self.disk.append, self.disk.sync)?;
+        writeln!(f, "clients   {} on {} keys: {}", self.clients, self.keys, self.mix)?;
+        if !self.idle_clients.is_empty() {
+            let names: Vec<String> = self.idle_clients.iter().map(|client| format!("c{client}")).collect();
+            writeln!(f, "idle      {}", names.join(" "))?;
+        }
+        writeln!(f, "requests  {}", self.client_settings)?;
+        if let Some(contest) = self.lock_clients.first() {
+            let by = if self.services { " by the members' services" } else { "" };
+            writeln!(f, "turns     {} contend for {contest}{by}", self.lock_clients.len())?;
+        }
+        if self.lease_keepers > 0 {
+            writeln!(f, "keepers   {} renew their leases late", self.lease_keepers)?;
+        }
+        if self.polls_status {
+            writeln!(f, "poller    one")?;
+        }
+        if self.users > 0 {
+            writeln!(f, "users     {}", self.users)?;
+        }
+        for watcher in &self.watchers {
+            writeln!(f, "watcher   {watcher}")?;
+        }
+        if self.has_model {
+            writeln!(f, "model     members are compared with it")?;
+        }
+        writeln!(f, "storm     {} ms", self.storm_ns / 1_000_000)?;
+        writeln!(f, "permanent {}", self.permanent)?;
+        for fault in &self.faults {
+            writeln!(f, "fault     {fault}")?;
+        }
+        for triggered in &self.triggered_faults {
+            writeln!(f, "trigger   {triggered}")?;
+        }
+        for step in &self.membership_changes {
+            writeln!(f, "change    {step}")?;
+        }
+        if self.burst.requests > 0 {
+            writeln!(f, "burst     {}", self.burst)?;
+        }
+        for branch in self.branches.iter() {
+            let aims = if branch.aims { ", and faults that wait for something in flight" } else { "" };
+            writeln!(f, "branch    at {} us with seed {:#x}{aims}", branch.at_us, branch.seed)?;
+        }
+        Ok(())
+    }
+}

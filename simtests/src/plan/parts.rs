@@ -1,0 +1,157 @@
+//! The parts of a plan that a run can do without, and the search for those that a failure needs.
+use crate::{
+    check::pace::Burst,
+    plan::{Plan, UNBOUNDED_BYTES, auto_compaction::AutoCompaction, limits},
+    world::nemesis::FinalFault,
+};
+use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
+
+/// The order is that of a plan's text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// A client of the workload.
+    Client(u32),
+    LockClient(usize),
+    StatusPoller,
+    Users,
+    Watcher(usize),
+    /// An index in [`SETTINGS`].
+    Setting(usize),
+    Fault(usize),
+    TriggeredFault(usize),
+    MembershipChange(usize),
+    /// A member that fails permanently at the end of the storm.
+    Leaving(Slot),
+    FinalFault,
+}
+
+impl Part {
+    pub fn is_fault(self) -> bool {
+        matches!(
+            self,
+            Part::Fault(_)
+                | Part::TriggeredFault(_)
+                | Part::MembershipChange(_)
+                | Part::Leaving(_)
+                | Part::FinalFault
+        )
+    }
+}
+
+/// A setting that makes a run harsher than it need be.
+pub struct Setting {
+    pub name: &'static str,
+    /// Sets its mildest value.
+    pub relax: fn(&mut Plan),
+}
+
+const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
+    Setting { name, relax }
+}
+
+pub const SETTINGS: [Setting; 20] = [
+    setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
+    setting("slow disks", |plan| plan.disk = Knobs::default()),
+    setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
+    setting("lost requests", |plan| plan.client_settings.loss_permille = 0),
+    setting("large values", |plan| plan.large_permille = 0),
+    setting("small log segments", |plan| plan.settings.segment_bytes = 64_000_000),
+    setting("frequent checkpoints", |plan| {
+        plan.settings.snapshot_count = 10_000;
+        plan.settings.snapshot_catchup_entries = 10_000;
+    }),
+    setting("small messages", |plan| plan.settings.max_message_bytes = 512 * 1024),
+    setting("few messages in flight", |plan| plan.settings.max_inflight_messages = 512),
+    setting("pre-vote off", |plan| plan.settings.pre_vote = true),
+    setting("an early first election", |plan| plan.settings.advance_first_election = false),
+    setting("small batches to apply", |plan| plan.settings.max_apply_bytes = 16 << 20),
+    setting("a limit for uncommitted entries", |plan| {
+        plan.settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
+    }),
+    setting("a small quota", |plan| plan.settings.quota_bytes = 0),
+    setting("automatic compaction", |plan| plan.settings.auto_compaction = AutoCompaction::None),
+    setting("small internal limits", limits::relax),
+    setting("a burst of requests at the end", |plan| plan.burst = Burst::default()),
+    setting("leases that are renewed late", |plan| plan.lease_keepers = 0),
+    setting("a comparison with the reference model", |plan| plan.has_model = false),
+    setting("a comparison with Raft's specification", |plan| plan.checks_raft_spec = false),
+];
+
+/// Everything that can be left out of a plan.
+pub fn parts(plan: &Plan) -> Vec<Part> {
+    let mut parts: Vec<Part> =
+        (0..plan.clients).filter(|client| !plan.idle_clients.contains(client)).map(Part::Client).collect();
+    parts.extend((0..plan.lock_clients.len()).map(Part::LockClient));
+    parts.extend(plan.polls_status.then_some(Part::StatusPoller));
+    parts.extend((plan.users > 0).then_some(Part::Users));
+    parts.extend((0..plan.watchers.len()).map(Part::Watcher));
+    parts.extend((0..SETTINGS.len()).map(Part::Setting).filter(|&part| without(plan, &[part]) != *plan));
+    parts.extend((0..plan.faults.len()).map(Part::Fault));
+    parts.extend((0..plan.triggered_faults.len()).map(Part::TriggeredFault));
+    parts.extend((0..plan.membership_changes.len()).map(Part::MembershipChange));
+    parts.extend(plan.permanent.leaving.iter().copied().map(Part::Leaving));
+    parts.extend((plan.permanent.final_fault != FinalFault::None).then_some(Part::FinalFault));
+    parts
+}
+
+/// The plan without some of its parts.
+pub fn without(plan: &Plan, left_out: &[Part]) -> Plan {
+    let mut reduced = plan.clone();
+    let is_kept = |part: Part| !left_out.contains(&part);
+    for &part in left_out {
+        match part {
+            Part::Client(client) => reduced.idle_clients.push(client),
+            Part::StatusPoller => reduced.polls_status = false,
+            Part::Users => reduced.users = 0,
+            Part::Setting(i) => (SETTINGS[i].relax)(&mut reduced),
+            Part::Leaving(slot) => reduced.permanent.leaving.retain(|&other| other != slot),
+            Part::FinalFault => reduced.permanent.final_fault = FinalFault::None,
+            Part::LockClient(_)
+            | Part::Watcher(_)
+            | Part::Fault(_)
+            | Part::TriggeredFault(_)
+            | Part::MembershipChange(_) => {}
+        }
+    }
+    reduced.idle_clients.sort_unstable();
+    retain(&mut reduced.lock_clients, |i| is_kept(Part::LockClient(i)));
+    retain(&mut reduced.watchers, |i| is_kept(Part::Watcher(i)));
+    retain(&mut reduced.faults, |i| is_kept(Part::Fault(i)));
+    retain(&mut reduced.triggered_faults, |i| is_kept(Part::TriggeredFault(i)));
+    retain(&mut reduced.membership_changes, |i| is_kept(Part::MembershipChange(i)));
+    reduced
+}
+
+fn retain<T>(list: &mut Vec<T>, is_kept: impl Fn(usize) -> bool) {
+    let mut i = 0..;
+    list.retain(|_| i.next().is_some_and(&is_kept));
+}
+
+/// Leaves out as many items as it can while `fails` accepts the rest: all at once, then halves, quarters, and so on
+/// down to single ones, which it tries until none can go. Late items go first, because leaving them out changes less of
+/// a run.
+pub fn reduce<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
+    let mut size = items.len();
+    while size > 0 {
+        let before = items.len();
+        let mut end = before;
+        while end > 0 {
+            let from = end.saturating_sub(size);
+            let rest: Vec<T> = items[..from].iter().chain(&items[end..]).cloned().collect();
+            if fails(&rest) {
+                items = rest;
+            }
+            end = from;
+        }
+        size = match size {
+            1 if items.len() == before => 0,
+            1 => 1,
+            _ => size.div_ceil(2).min(items.len()),
+        };
+    }
+    items
+}
+
+#[cfg(test)]
+#[path = "parts_tests.rs"]
+mod tests;

@@ -1,0 +1,339 @@
+//! A replay as the events of a simulated run, for the same page, exports and transcript.
+use super::{play::See, requests, show, time};
+use crate::{
+    check::verdict::Verdict,
+    run::recording::{Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text},
+};
+use detcd_core::{Effect, Input, MemberId, Ticket, raft::RoleKind};
+use detcd_driver::recorder::{Played, Player, Turn};
+use detcd_jepsen_like::history::{Operation, Outcome};
+use detcd_proto::{Message as _, raftpb::Message};
+use detcd_runtime_sim::{Event, Recorded, Slot, transcript::Stir};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A page with more events is slow. The last ones are kept.
+const EVENTS: usize = 20_000;
+
+/// The members that appear in recordings, in that order: a slot of the page for each.
+#[derive(Clone, Debug, Default)]
+pub struct Slots(Vec<MemberId>);
+
+impl Slots {
+    pub fn of(&mut self, member: MemberId) -> Slot {
+        self.0.iter().position(|known| *known == member).unwrap_or_else(|| {
+            self.0.push(member);
+            self.0.len() - 1
+        })
+    }
+
+    pub fn members(&self) -> &[MemberId] {
+        &self.0
+    }
+}
+
+/// Collects the last events, and prints the first.
+pub struct Events {
+    pub slots: Slots,
+    /// Time 0 of the events, in nanoseconds since 1970.
+    origin: u64,
+    /// Events to print beside.
+    prints: usize,
+    /// Messages of other members are shown when they arrive: no recording has their sending.
+    is_alone: bool,
+    events: VecDeque<Recorded>,
+    /// Events that were kept before, and no longer are.
+    dropped: usize,
+    calls: VecDeque<Call>,
+    /// The client of each waiting request, and the number of its call.
+    waiting: BTreeMap<(Slot, Ticket), (u32, usize)>,
+    /// Clients without a waiting request, and the number of all.
+    idle: BTreeSet<u32>,
+    clients: u32,
+    calls_dropped: usize,
+    raft_statuses: VecDeque<RaftStatus>,
+    last_status: BTreeMap<Slot, RaftStatus>,
+    /// The log segment of the last write of each member.
+    segments: BTreeMap<Slot, usize>,
+    lives: u64,
+}
+
+impl Events {
+    pub fn new(origin: u64, prints: usize, is_alone: bool) -> Events {
+        Events {
+            slots: Slots::default(),
+            origin,
+            prints,
+            is_alone,
+            events: VecDeque::new(),
+            dropped: 0,
+            calls: VecDeque::new(),
+            waiting: BTreeMap::new(),
+            idle: BTreeSet::new(),
+            clients: 0,
+            calls_dropped: 0,
+            raft_statuses: VecDeque::new(),
+            last_status: BTreeMap::new(),
+            segments: BTreeMap::new(),
+            lives: 0,
+        }
+    }
+
+    fn add(&mut self, at: u64, event: Event<String>) {
+        let at = at.saturating_sub(self.origin);
+        if self.prints > 0 {
+            self.prints -= 1;
+            println!("{}", detcd_runtime_sim::transcript::line(at, &event));
+        }
+        if self.events.len() == EVENTS {
+            self.events.pop_front();
+            self.dropped += 1;
+        }
+        self.events.push_back(Recorded { at, event });
+    }
+
+    fn note(&mut self, at: u64, member: Slot, line: String) {
+        self.add(at, Event::Note { member, line });
+    }
+
+    fn send(&mut self, at: u64, from: Slot, message: &Message) -> (Slot, u64) {
+        let (to, bytes) = (self.slots.of(MemberId(message.to)), message.encode_to_vec());
+        let sum = Stir::of(&bytes);
+        let Message { r#type: kind, term, index, .. } = *message;
+        self.add(at, Event::Send { from, to, kind, term, index, bytes: bytes.len() as u64, sum });
+        (to, sum)
+    }
+
+    fn ask(&mut self, at: u64, member: Slot, ticket: Ticket, input: &Input) {
+        // Requests that overlap have different clients: each has a row of the page.
+        let client = self.idle.pop_first().unwrap_or_else(|| {
+            self.clients += 1;
+            self.clients
+        });
+        let event = self.dropped + self.events.len();
+        let line = format!("#{} > m{} {}", ticket.0, member + 1, show::input(input));
+        self.add(at, Event::Client { client: client as usize, line });
+        let id = self.calls_dropped + self.calls.len();
+        self.waiting.insert((member, ticket), (client, id));
+        let request = match input {
+            Input::Propose { request, .. } => requests::request(request),
+            _ => None,
+        };
+        let Some(request) = request else { return };
+        let call = at.saturating_sub(self.origin);
+        let outcome = Outcome::Unknown("no answer is recorded".to_owned());
+        self.calls.push_back(Call {
+            id,
+            client,
+            member: Some(member),
+            call,
+            ret: None,
+            request: asked_text(&request),
+            response: String::new(),
+            result: CallResult::Unknown,
+            point: None,
+            evidence: Evidence::No,
+            call_event: Some(event),
+            ret_event: None,
+            operation: Operation { client, call, ret: None, request, outcome },
+        });
+        if self.calls.len() > EVENTS {
+            self.calls.pop_front();
+            self.calls_dropped += 1;
+        }
+    }
+
+    fn answer(&mut self, at: u64, member: Slot, ticket: Ticket, answer: &detcd_core::Outcome) {
+        let text = answer.as_ref().map_or_else(ToString::to_string, |_| "ok".to_owned());
+        let event = self.dropped + self.events.len();
+        // A request from before the recording has no client here.
+        let (client, id) = self.waiting.remove(&(member, ticket)).unwrap_or_default();
+        self.idle.extend((client > 0).then_some(client));
+        let call = id.checked_sub(self.calls_dropped).and_then(|place| self.calls.get_mut(place));
+        // Requests that histories do not have share the number of the next call.
+        if let Some(call) = call.filter(|call| call.client == client && call.ret.is_none())
+            && let Some(outcome) = requests::outcome(answer)
+        {
+            let ret = at.saturating_sub(self.origin);
+            call.result = match &outcome {
+                Outcome::Ok(_) => CallResult::Ok,
+                Outcome::Failed(_) => CallResult::Refused,
+                Outcome::Unknown(_) => CallResult::Unknown,
+            };
+            (call.ret, call.operation.ret, call.ret_event) = (Some(ret), Some(ret), Some(event));
+            call.response.clone_from(&text);
+            call.operation.outcome = outcome;
+        }
+        self.add(at, Event::Client { client: client as usize, line: format!("#{} < {text}", ticket.0) });
+    }
+
+    /// Notes a change of the Raft status.
+    fn look(&mut self, at: u64, member: Slot, player: &Player) {
+        let status = player.replica().status();
+        let now = RaftStatus {
+            at: at.saturating_sub(self.origin),
+            member,
+            term: status.term,
+            commit: status.commit,
+            last_index: status.last_index,
+        };
+        let before = self.last_status.insert(member, now);
+        if before.is_none_or(|before| RaftStatus { at: now.at, ..before } != now) {
+            self.raft_statuses.push_back(now);
+            if self.raft_statuses.len() > EVENTS {
+                self.raft_statuses.pop_front();
+            }
+        }
+    }
+
+    /// Adds the verdict behind the events that led to it, where a page begins.
+    pub fn conclude(&mut self, verdict: &Verdict) {
+        if let Verdict::Fail { checker, text } = verdict {
+            let at = self.events.back().map_or(0, |last| last.at);
+            self.add(self.origin + at, Event::Harness { line: format!("{checker}: {text}") });
+        }
+    }
+
+    /// Everything that was kept. `replay`: the command that repeats it.
+    pub fn finish(self, title: String, replay: String) -> Recording {
+        let Events { slots, origin, events, dropped, mut calls, raft_statuses, .. } = self;
+        let first = events.front().map_or(0, |first| first.at);
+        let end = events.back().map_or(first, |last| last.at);
+        // The page begins with its first event.
+        let since = |at: u64| at.saturating_sub(first);
+        calls.retain(|call| call.ret.is_none_or(|ret| ret >= first));
+        for (id, call) in calls.iter_mut().enumerate() {
+            call.id = id;
+            (call.call, call.ret) = (since(call.call), call.ret.map(since));
+            (call.operation.call, call.operation.ret) = (call.call, call.ret);
+            call.call_event = call.call_event.and_then(|event| event.checked_sub(dropped));
+            call.ret_event = call.ret_event.and_then(|event| event.checked_sub(dropped));
+        }
+        let mut configuration = vec![
+            Line { label: "begins".into(), text: time::format(origin + first) },
+            Line { label: "left out".into(), text: format!("{dropped} events before") },
+        ];
+        configuration.extend(slots.members().iter().enumerate().map(|(slot, member)| Line {
+            label: format!("m{}", slot + 1),
+            text: format!("member {member}"),
+        }));
+        Recording {
+            format: FORMAT,
+            title,
+            replay,
+            configuration,
+            members: slots.members().len(),
+            simulated_ns: since(end) + 1,
+            events: events.into_iter().map(|kept| Recorded { at: since(kept.at), ..kept }).collect(),
+            calls: calls.into(),
+            raft_statuses: raft_statuses
+                .into_iter()
+                .map(|status| RaftStatus { at: since(status.at), ..status })
+                .collect(),
+            ..Recording::default()
+        }
+    }
+}
+
+impl See for Events {
+    fn begins(&mut self, player: &Player, continues: bool) {
+        if continues {
+            return;
+        }
+        let (head, status) = (player.head(), player.replica().status());
+        let (at, member) = (head.wall_ns, self.slots.of(head.member));
+        for peer in player.replica().update().view.members.iter() {
+            self.slots.of(peer.id);
+        }
+        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        let (ended, waiting): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            waiting.partition(|((of, _), _)| *of == member);
+        self.waiting = waiting;
+        self.idle.extend(ended.into_values().map(|(client, _)| client));
+        self.lives += 1;
+        self.add(at, Event::Boot { member, life: self.lives });
+        // The page takes names and roles from these notes.
+        let term = status.term;
+        self.note(at, member, format!("Info booted member={} term={term} as recorded", head.member));
+        let role = match status.role {
+            RoleKind::Follower => None,
+            RoleKind::PreCandidate => Some("pre-candidate"),
+            RoleKind::Candidate => Some("candidate"),
+            RoleKind::Leader => Some("leader"),
+        };
+        if let Some(role) = role {
+            self.note(at, member, format!("Info became {role} term={term}"));
+        }
+        self.look(at, member, player);
+    }
+
+    fn takes(&mut self, at: u64, player: &Player, turn: &Turn) {
+        let member = self.slots.of(player.head().member);
+        for input in &turn.inputs {
+            match input {
+                Input::Receive { from, message } | Input::CheckpointArrived { from, message, .. } => {
+                    let from = self.slots.of(*from);
+                    let sum = if self.is_alone {
+                        self.send(at, from, message).1
+                    } else {
+                        Stir::of(&message.encode_to_vec())
+                    };
+                    self.add(at, Event::Deliver { from, to: member, kind: message.r#type, sum });
+                }
+                Input::Linked { peer } | Input::Lost { peer } => {
+                    let (to, up) = (self.slots.of(*peer), matches!(input, Input::Linked { .. }));
+                    self.add(at, Event::Link { from: member, to, up });
+                }
+                Input::Persisted { .. } => {
+                    let file = self.segments.get(&member).copied().unwrap_or_default();
+                    self.add(at, Event::Sync { member, file, ok: true });
+                }
+                Input::Propose { ticket, .. }
+                | Input::ReadPoint { ticket }
+                | Input::KeepAlive { ticket, .. }
+                | Input::TimeToLive { ticket, .. }
+                | Input::Leases { ticket }
+                | Input::Admin { ticket, .. } => self.ask(at, member, *ticket, input),
+                Input::Expelled { .. }
+                | Input::DiskFull
+                | Input::CheckpointDone { .. }
+                | Input::CheckpointFailed { .. }
+                | Input::CheckpointSent { .. }
+                | Input::CheckpointStaged { .. } => {
+                    self.note(at, member, format!("Info {}", show::input(input)));
+                }
+            }
+        }
+    }
+
+    fn decided(&mut self, at: u64, player: &Player, played: &Played) {
+        let member = self.slots.of(player.head().member);
+        for effect in played.effects.iter() {
+            match effect {
+                Effect::Persist { segment, bytes, .. } => {
+                    let file = segment.seq as usize;
+                    self.segments.insert(member, file);
+                    let (len, sum) = (bytes.len() as u64, Stir::of(bytes));
+                    self.add(at, Event::Append { member, file, bytes: len, sum });
+                }
+                Effect::Send { message, .. } | Effect::SendCheckpoint { message, .. } => {
+                    self.send(at, member, message);
+                }
+                Effect::Reply { ticket, outcome } => self.answer(at, member, *ticket, outcome),
+                Effect::Halt { why } => self.add(at, Event::Halted { member, why: why.clone() }),
+                Effect::Note(_)
+                | Effect::WriteCheckpoint { .. }
+                | Effect::Forget { .. }
+                | Effect::StageCheckpoint { .. }
+                | Effect::DropCheckpoint { .. }
+                | Effect::Expelled
+                | Effect::Released => {
+                    if let Some(text) = show::effect(effect) {
+                        self.note(at, member, format!("Info {text}"));
+                    }
+                }
+                Effect::Tokens(_) | Effect::Publish(_) | Effect::Peers { .. } => {}
+            }
+        }
+        self.look(at, member, player);
+    }
+}

@@ -1,0 +1,262 @@
+//! The simulator's invariants, over recordings: by terms and indexes, so that it does not matter how well the members'
+//! clocks agree. A member alone is checked, too.
+use crate::check::invariants::{Record, is_of_leader, records, state_fault};
+use detcd_core::{Effect, Input, MemberId};
+use detcd_driver::recorder::{Played, Player, Turn};
+use detcd_proto::raftpb::{Entry, HardState, Message, MessageType};
+use detcd_runtime_sim::transcript::Stir;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+};
+
+/// Entries that are remembered to be compared with those of other members.
+const REMEMBERED: usize = 4_000_000;
+
+/// A broken rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broken {
+    /// The name of the simulator's invariant.
+    pub rule: &'static str,
+    pub text: String,
+    /// Nanoseconds since 1970.
+    pub at: u64,
+}
+
+impl fmt::Display for Broken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}: {}", self.rule, super::format_time(self.at), self.text)
+    }
+}
+
+#[derive(Default)]
+pub struct Rules {
+    leaders: BTreeMap<u64, MemberId>,
+    members: BTreeMap<MemberId, Disk>,
+    /// Term and sum of each committed entry, and the member that had it first.
+    committed: BTreeMap<u64, (u64, u64, MemberId)>,
+    /// The revision behind each applied entry, and the member that was there first.
+    revisions: BTreeMap<u64, (i64, MemberId)>,
+    /// The log of each member by terms.
+    terms: BTreeMap<u64, InMembers>,
+    /// Stand-ins differ between members, so that only terms and lengths can be compared.
+    hides_values: bool,
+    pub broken: Option<Broken>,
+}
+
+/// The entries of one term in the members' logs.
+pub type InMembers = BTreeMap<MemberId, InTerm>;
+
+/// A member's entries of one term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InTerm {
+    pub first: u64,
+    pub last: u64,
+}
+
+/// The part of a member's log that is durable, as its recording shows it.
+#[derive(Default)]
+struct Disk {
+    /// `None`: not known yet. A recording can begin in the middle of a life.
+    written: Option<HardState>,
+    durable: Option<HardState>,
+    last_index: u64,
+    commit: u64,
+    /// Committed entries were compared up to here.
+    compared: u64,
+    writes: VecDeque<Write>,
+}
+
+struct Write {
+    upto: u64,
+    state: Option<HardState>,
+    last_index: Option<u64>,
+}
+
+impl Rules {
+    /// `hides_values`: of at least one recording.
+    pub fn new(hides_values: bool) -> Rules {
+        Rules { hides_values, ..Rules::default() }
+    }
+
+    /// Each term with its leader and the entries of each member.
+    pub fn terms(&self) -> impl DoubleEndedIterator<Item = (u64, Option<MemberId>, &InMembers)> {
+        self.terms.iter().map(|(term, members)| (*term, self.leaders.get(term).copied(), members))
+    }
+
+    pub fn begins(&mut self, player: &Player, continues: bool) {
+        let (head, status) = (player.head(), player.replica().status());
+        if continues {
+            return;
+        }
+        // A life begins with the state that its disk has.
+        let vote = status.vote.unwrap_or_default().0;
+        let state = HardState { term: status.term, vote, commit: status.commit };
+        let state = (head.turn == 0).then_some(state);
+        let first = player.replica().entries().next().map_or(status.last_index + 1, |entry| entry.index);
+        let disk = Disk {
+            written: state,
+            durable: state,
+            // A write may be under way.
+            last_index: if head.turn == 0 { status.durable } else { status.last_index },
+            commit: status.commit,
+            compared: first - 1,
+            writes: VecDeque::new(),
+        };
+        let before = self.members.insert(head.member, disk).and_then(|before| before.durable);
+        if let (Some(before), Some(state)) = (before, state)
+            && let Some(fault) = state_fault(&before, &HardState { commit: before.commit, ..state })
+        {
+            self.report(head.wall_ns, "recovery", format!("{} {fault} after a start", head.member));
+        }
+        for entry in player.replica().entries() {
+            self.note_term(head.member, entry.term, entry.index);
+        }
+    }
+
+    fn note_term(&mut self, member: MemberId, term: u64, index: u64) {
+        let members = self.terms.entry(term).or_default();
+        let in_term = members.entry(member).or_insert(InTerm { first: index, last: index });
+        in_term.first = in_term.first.min(index);
+        in_term.last = index;
+    }
+
+    fn report(&mut self, at: u64, rule: &'static str, text: String) {
+        self.broken.get_or_insert(Broken { rule, text, at });
+    }
+
+    pub fn takes(&mut self, player: &Player, turn: &Turn) {
+        let Some(disk) = self.members.get_mut(&player.head().member) else { return };
+        for input in &turn.inputs {
+            let Input::Persisted { upto } = input else { continue };
+            while let Some(write) = disk.writes.front().filter(|write| write.upto <= *upto) {
+                disk.durable = write.state.or(disk.durable);
+                disk.last_index = write.last_index.unwrap_or(disk.last_index);
+                disk.writes.pop_front();
+            }
+        }
+    }
+
+    pub fn decided(&mut self, at: u64, player: &Player, played: &Played) {
+        let member = player.head().member;
+        self.commits(at, member, player);
+        for effect in played.effects.iter() {
+            match effect {
+                Effect::Persist { upto, bytes, .. } => self.writes(at, member, *upto, bytes),
+                Effect::Send { message, .. } | Effect::SendCheckpoint { message, .. } => {
+                    self.sends(at, member, message);
+                }
+                Effect::Publish(update) => {
+                    let (index, revision) = (update.log_position.index, update.view.keyspace.revision());
+                    self.shows(at, member, index, revision);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn writes(&mut self, at: u64, member: MemberId, upto: u64, bytes: &[u8]) {
+        let mut write = Write { upto, state: None, last_index: None };
+        for record in records(bytes).iter() {
+            match record {
+                Record::Entry { index, hash, .. } => {
+                    self.note_term(member, hash.term, *index);
+                    write.last_index = Some(*index);
+                }
+                Record::State(state) => {
+                    let before = self.members.get_mut(&member).and_then(|disk| disk.written.replace(*state));
+                    if let Some(fault) = before.and_then(|before| state_fault(&before, state)) {
+                        self.report(at, "hard-state", format!("{member} {fault}"));
+                    }
+                    write.state = Some(*state);
+                }
+                // Of a leader's snapshot, behind which the log begins anew.
+                Record::Checkpoint { index, .. } => {
+                    let last = write.last_index.or(self.members.get(&member).map(|disk| disk.last_index));
+                    write.last_index = last.max(Some(*index));
+                }
+            }
+        }
+        if let Some(disk) = self.members.get_mut(&member) {
+            disk.writes.push_back(write);
+        }
+    }
+
+    fn sends(&mut self, at: u64, member: MemberId, message: &Message) {
+        if is_of_leader(message) {
+            let leader = *self.leaders.entry(message.term).or_insert(member);
+            if leader != member {
+                let text = format!("{leader} and {member} both lead in term {}", message.term);
+                self.report(at, "one-leader-per-term", text);
+            }
+        }
+        let Some(disk) = self.members.get(&member).filter(|_| !message.reject) else { return };
+        let fault = match MessageType::try_from(message.r#type) {
+            Ok(MessageType::MsgVoteResp) => disk
+                .durable
+                .filter(|state| (state.term, state.vote) != (message.term, message.to))
+                .map(|HardState { term, vote, .. }| {
+                    let text = format!(
+                        "{member} votes for {:x} in term {}, and its disk says: term {term}, vote {vote:x}",
+                        message.to, message.term
+                    );
+                    ("vote-durable", text)
+                }),
+            // A committed entry is safe on other disks, so acknowledging it is harmless.
+            Ok(MessageType::MsgAppResp) if message.index > disk.last_index.max(disk.commit) => {
+                let text = format!(
+                    "{member} acknowledges entries up to {}, and its disk has them up to {}",
+                    message.index, disk.last_index
+                );
+                Some(("acknowledgement-durable", text))
+            }
+            _ => None,
+        };
+        if let Some((rule, text)) = fault {
+            self.report(at, rule, text);
+        }
+    }
+
+    /// Compares the revision behind an entry with that of the other members.
+    fn shows(&mut self, at: u64, member: MemberId, index: u64, revision: i64) {
+        let (known, first) = *self.revisions.entry(index).or_insert((revision, member));
+        if known != revision {
+            let text =
+                format!("behind entry {index}, {first} has revision {known}, and {member} has {revision}");
+            self.report(at, "same-state", text);
+        }
+        if self.revisions.len() > REMEMBERED {
+            self.revisions.pop_first();
+        }
+    }
+
+    /// Compares the entries that the member takes for committed with those of the other members.
+    fn commits(&mut self, at: u64, member: MemberId, player: &Player) {
+        let commit = player.replica().status().commit;
+        let Some(disk) = self.members.get_mut(&member) else { return };
+        disk.commit = commit;
+        let from = disk.compared + 1;
+        disk.compared = commit.max(disk.compared);
+        for entry in (from..=commit).filter_map(|index| player.replica().entry(index)) {
+            let (term, sum) = (entry.term, self.sum(entry));
+            let (known_term, known_sum, first) =
+                *self.committed.entry(entry.index).or_insert((term, sum, member));
+            if (known_term, known_sum) != (term, sum) {
+                let text = format!(
+                    "{first} and {member} hold different entries for committed at index {}: of term {known_term} with the \
+                     sum {known_sum:x}, and of term {term} with the sum {sum:x}",
+                    entry.index
+                );
+                self.report(at, "same-entry", text);
+            }
+        }
+        while self.committed.len() > REMEMBERED {
+            self.committed.pop_first();
+        }
+    }
+
+    fn sum(&self, entry: &Entry) -> u64 {
+        let data = entry.data.as_deref().unwrap_or_default();
+        if self.hides_values { data.len() as u64 } else { Stir::of(data) }
+    }
+}

@@ -1,0 +1,102 @@
+//! Events that a kind of violation depends on, whether or not its text names them. They are steps to it, and no fault
+//! displaces them.
+use super::{
+    events::{CAUSE, Told, is_grant},
+    leases,
+    named::Named,
+    reads,
+};
+use crate::run::recording::{Evidence, Fault, Recording};
+use detcd_runtime_sim::{Event, Recorded, Slot};
+use std::collections::BTreeSet;
+
+pub struct Causes<'a> {
+    named: &'a Named,
+    /// The named members, and the leader that a stale read depends on.
+    pub members: BTreeSet<Slot>,
+    /// Each change of the leader matters from then on.
+    leaders_from: Option<u64>,
+    /// When a named member lost the part of its log that it lacks.
+    lost_log_at: Option<u64>,
+    /// Conclusions from several events.
+    pub told: Vec<Told>,
+}
+
+impl<'a> Causes<'a> {
+    pub fn of(recording: &Recording, named: &'a Named) -> Causes<'a> {
+        let mut causes = Causes {
+            named,
+            members: named.members.clone(),
+            leaders_from: None,
+            lost_log_at: None,
+            told: Vec::new(),
+        };
+        if named.breaks_lease {
+            let grants = recording.calls.iter().filter(|call| is_grant(call, named));
+            causes.leaders_from = Some(grants.map(|grant| grant.call).min().unwrap_or(0));
+        }
+        let stale = recording.calls.iter().find(|call| call.evidence == Evidence::Impossible);
+        if let Some(read) = stale
+            && let Some(answer) = reads::answer(recording, read)
+        {
+            causes.members.insert(answer.leader);
+            causes.leaders_from = Some(answer.led_from);
+            let at = read.ret.unwrap_or(read.call);
+            causes.told.push(Told { at, weight: CAUSE, text: answer.text });
+        }
+        if recording.verdict.checker == "lost-tail" {
+            causes.lost_log_at = Some(last_loss(recording, &named.members));
+            causes.told.extend(named.members.iter().map(|member| Told {
+                at: recording.verdict.at,
+                weight: CAUSE,
+                text: format!("m{} has not noted since then that its log is whole again", member + 1),
+            }));
+        }
+        causes
+    }
+
+    pub fn has(&self, kept: &Recorded) -> bool {
+        let loses_log =
+            |member| self.lost_log_at.is_some_and(|at| at <= kept.at) && self.named.members.contains(&member);
+        match &kept.event {
+            Event::PowerLoss { member, .. } => loses_log(*member),
+            Event::Note { member, line } => {
+                let note = note(line);
+                if note.starts_with("became leader") {
+                    self.leaders_from.is_some_and(|from| from <= kept.at)
+                } else if let Some((lease, _)) = leases::expired(note) {
+                    self.named.breaks_lease && self.named.leases.contains(&lease)
+                } else {
+                    note.starts_with("the log ") && loses_log(*member)
+                }
+            }
+            _ => false,
+        }
+    }
+
+    /// Only a disk that lies about a sync loses what was synced.
+    pub fn has_fault(&self, fault: &Fault) -> bool {
+        self.lost_log_at.is_some_and(|at| (fault.from..=fault.upto).contains(&at))
+            && fault.text.starts_with("lying disk")
+            && fault.members.iter().any(|member| self.named.members.contains(member))
+    }
+}
+
+/// When one of the members lost data before it missed a part of its log for the last time. 0 if it lost none.
+fn last_loss(recording: &Recording, members: &BTreeSet<Slot>) -> u64 {
+    let before = recording.events.iter().rev().filter(|kept| kept.at <= recording.verdict.at);
+    let misses = |kept: &&Recorded| {
+        matches!(&kept.event, Event::Note { member, line }
+            if members.contains(member) && note(line).starts_with("the log ends"))
+    };
+    let loses = |kept: &&Recorded| match kept.event {
+        Event::PowerLoss { member, bytes, .. } => bytes > 0 && members.contains(&member),
+        _ => false,
+    };
+    before.skip_while(|kept| !misses(kept)).find(loses).map_or(0, |kept| kept.at)
+}
+
+/// The text after the level.
+fn note(line: &str) -> &str {
+    line.split_once(' ').map_or(line, |(_, note)| note)
+}

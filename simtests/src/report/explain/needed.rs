@@ -1,0 +1,225 @@
+//! Which parts of a plan a failure needs: the plan runs again without them.
+use super::{
+    events::{brief, milliseconds},
+    words,
+};
+use crate::{
+    plan::{
+        Plan,
+        parts::{Part, SETTINGS, parts, reduce, without},
+    },
+    run::{
+        recording::{Fault, Recording},
+        trials::Trials,
+    },
+    world::nemesis::TriggeredFault,
+};
+use detcd_runtime_sim::{Event, Recorded, Slot};
+
+/// Runs for each needed part, and as many with all of them, to compare how often they fail.
+pub const SEEDS: u64 = 8;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Need {
+    pub part: Part,
+    /// How many of [`SEEDS`] runs fail without it; None if the budget was spent before.
+    pub failures: Option<u64>,
+}
+
+/// The result of the search.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Needed {
+    /// The part on which the failure depends most comes first.
+    pub needs: Vec<Need>,
+    /// Without all of these together, the run still fails.
+    pub superfluous: Vec<Part>,
+    /// How many of [`SEEDS`] runs fail with only the needed parts.
+    pub failures: Option<u64>,
+    pub runs: u64,
+    /// False if the budget was spent before every part had been left out alone.
+    pub is_complete: bool,
+}
+
+/// Searches for the parts that the failure of `plan` needs. `at` is the time of the violation.
+pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
+    let all = parts(plan);
+    // A later fault cannot have contributed.
+    let (late, early): (Vec<Part>, Vec<Part>) =
+        all.iter().copied().partition(|&part| begins(plan, part).is_some_and(|begins| begins > at));
+    // Other seeds may need a little longer.
+    let storm_ns = plan.storm_ns.min(at + at / 4);
+    let plan = &Plan { storm_ns, ..plan.clone() };
+    let mut base = without(plan, &late);
+    let left_out =
+        |rest: &[Part]| -> Vec<Part> { all.iter().filter(|part| !rest.contains(part)).copied().collect() };
+    let mut fails = |rest: &[Part]| {
+        let candidate = Plan { seed: base.seed, ..without(plan, &left_out(rest)) };
+        let failing = trials.failing(&candidate);
+        let is_failing = failing.is_some();
+        if let Some((failing, _)) = failing {
+            base = failing;
+        }
+        is_failing
+    };
+    // Faults first: they tell most, if the time is short.
+    let (faults, others): (Vec<Part>, Vec<Part>) = early.into_iter().partition(|part| part.is_fault());
+    let faults = reduce(faults, |rest| fails(&[&others[..], rest].concat()));
+    let others = reduce(others, |rest| fails(&[rest, &faults[..]].concat()));
+    let rest = [others, faults].concat();
+    let is_complete = !trials.is_over();
+    let superfluous = left_out(&rest);
+    let failures = trials.failures(&base, SEEDS);
+    let mut needs: Vec<Need> = Vec::new();
+    for part in rest {
+        let plan = Plan { seed: base.seed, ..without(plan, &[&superfluous[..], &[part]].concat()) };
+        needs.push(Need { part, failures: trials.failures(&plan, SEEDS) });
+    }
+    needs.sort_by_key(|need| (need.failures.unwrap_or(SEEDS), !need.part.is_fault(), need.part));
+    Needed { needs, superfluous, failures, runs: trials.runs, is_complete }
+}
+
+/// The time before which a part has no effect.
+fn begins(plan: &Plan, part: Part) -> Option<u64> {
+    match part {
+        Part::Fault(i) => Some(plan.faults[i].at_ns),
+        Part::TriggeredFault(i) => Some(plan.triggered_faults[i].armed_at_ns),
+        Part::MembershipChange(i) => Some(plan.membership_changes[i].at_ns),
+        Part::Watcher(i) => Some(plan.watchers[i].after_ns),
+        Part::Leaving(_) | Part::FinalFault => Some(plan.storm_ns),
+        Part::Client(_) | Part::LockClient(_) | Part::StatusPoller | Part::Users | Part::Setting(_) => None,
+    }
+}
+
+/// For each fault of a recording, whether the failure needs it. None if that is not known.
+#[derive(Clone, Debug, Default)]
+pub struct Relevance(Vec<Option<bool>>);
+
+#[cfg(test)]
+impl<const N: usize> From<[Option<bool>; N]> for Relevance {
+    fn from(faults: [Option<bool>; N]) -> Relevance {
+        Relevance(faults.into())
+    }
+}
+
+impl Relevance {
+    pub fn of(plan: &Plan, recording: &Recording, needed: Option<&Needed>) -> Relevance {
+        let Some(needed) = needed else { return Relevance::default() };
+        // After a search that ended early, a part that is left may be one that was not left out yet. Where many seeds fail,
+        // one run that passes without a part proves little.
+        let is_sure = |need: &Need| {
+            let without = need.failures.unwrap_or(0);
+            needed.is_complete && (without == 0 || needed.failures.is_none_or(|with| without < with))
+        };
+        let of_fault = |text: &str| {
+            let is_of_part = |part: &Part| match *part {
+                Part::Fault(i) => {
+                    let kind = &plan.faults[i].kind;
+                    text == format!("{}: {kind}", kind.name())
+                }
+                Part::TriggeredFault(i) => is_from(&plan.triggered_faults[i], text),
+                _ => false,
+            };
+            let mut needs = needed.needs.iter().filter(|need| is_of_part(&need.part)).peekable();
+            match needs.peek() {
+                None => Some(false),
+                Some(_) => needs.any(is_sure).then_some(true),
+            }
+        };
+        Relevance(recording.faults.iter().map(|fault| of_fault(&fault.text)).collect())
+    }
+
+    /// Whether a member died, started or lost data because of a fault that the failure does not need.
+    pub fn is_from_superfluous(&self, recording: &Recording, member: Slot, event: &Recorded) -> bool {
+        let is_life =
+            matches!(event.event, Event::Boot { .. } | Event::Died { .. } | Event::PowerLoss { .. });
+        let hits =
+            |fault: &Fault| fault.members.contains(&member) && (fault.from..=fault.upto).contains(&event.at);
+        let mut causes = recording.faults.iter().enumerate().filter(|(_, fault)| hits(fault)).peekable();
+        is_life && causes.peek().is_some() && causes.all(|(i, _)| self.of_fault(i) == Some(false))
+    }
+
+    /// None if it is not known.
+    pub fn of_fault(&self, i: usize) -> Option<bool> {
+        self.0.get(i).copied().flatten()
+    }
+}
+
+/// Whether a fault of a recording, such as `Crash of m2 (triggered: m2 at Voting)`, is a step of this trigger.
+fn is_from(triggered: &TriggeredFault, text: &str) -> bool {
+    let first = (triggered.action, format!(" at {:?})", triggered.moment));
+    let second = triggered.then.map(|then| {
+        let when = match then.moment {
+            Some(moment) => format!(" at {moment:?}, in time)"),
+            None => format!(" soon after {:?})", triggered.moment),
+        };
+        (then.action, when)
+    });
+    let mut steps = [Some(first), second].into_iter().flatten();
+    steps.any(|(action, when)| text.starts_with(&format!("{action:?} of ")) && text.ends_with(&when))
+}
+
+/// The member that a triggered fault hit before the violation. None if there were several.
+pub fn member_hit(triggered: &TriggeredFault, recording: &Recording) -> Option<Slot> {
+    let first_step = TriggeredFault { then: None, ..*triggered };
+    let is_hit = |fault: &&Fault| fault.from <= recording.verdict.at && is_from(&first_step, &fault.text);
+    let mut hits = recording.faults.iter().filter(is_hit).map(|fault| fault.members.first().copied());
+    let hit = hits.next()??;
+    hits.all(|other| other == Some(hit)).then_some(hit)
+}
+
+/// The kind of a part, to count those that the failure does not need.
+pub fn kind(plan: &Plan, part: Part) -> String {
+    match part {
+        Part::Client(_) => "client".into(),
+        Part::LockClient(_) => "lock client".into(),
+        Part::Watcher(_) => "watcher".into(),
+        Part::Fault(i) => plan.faults[i].kind.name().into(),
+        Part::TriggeredFault(i) => {
+            let triggered = &plan.triggered_faults[i];
+            let action = triggered.actions().next().map_or(triggered.action, |(action, _)| action);
+            format!("triggered {}", words::kind(action))
+        }
+        Part::MembershipChange(_) => "membership change".into(),
+        Part::Leaving(_) => "member that fails permanently".into(),
+        Part::StatusPoller => "status poller".into(),
+        Part::Users | Part::Setting(_) | Part::FinalFault => phrase(plan, part, 0),
+    }
+}
+
+/// A part as a phrase, with times relative to the violation.
+pub fn phrase(plan: &Plan, part: Part, at: u64) -> String {
+    let relative = |ns: u64| relative(ns, at);
+    match part {
+        Part::Client(client) => format!("client c{client}"),
+        Part::LockClient(i) => format!("lock client c{}", crate::run::actors::FIRST_LOCK_CLIENT as usize + i),
+        Part::StatusPoller => "the status poller".into(),
+        Part::Users => "authentication, with restricted users".into(),
+        Part::Watcher(i) => {
+            format!("watcher {} ({})", crate::run::actors::FIRST_WATCHER + i, plan.watchers[i])
+        }
+        Part::Setting(i) => SETTINGS[i].name.into(),
+        Part::Fault(i) => {
+            let fault = &plan.faults[i];
+            let lasting = milliseconds(fault.lasting_ns);
+            let what = brief(&fault.kind.to_string());
+            format!("{}: {what}, at {} for {lasting}", fault.kind.name(), relative(fault.at_ns))
+        }
+        Part::TriggeredFault(i) => words::planned(&plan.triggered_faults[i], "a member", at),
+        Part::MembershipChange(i) => {
+            let step = plan.membership_changes[i].to_string();
+            let what = step.split_once(": ").map_or(&step[..], |(_, what)| what).to_owned();
+            format!("membership change at {}: {what}", relative(plan.membership_changes[i].at_ns))
+        }
+        Part::Leaving(slot) => format!("m{} fails permanently at the end", slot + 1),
+        Part::FinalFault => "the last leader fails at the end".into(),
+    }
+}
+
+/// A time before or after the violation.
+pub fn relative(ns: u64, at: u64) -> String {
+    format!("{:+.1} ms", (ns as f64 - at as f64) / 1e6)
+}
+
+#[cfg(test)]
+#[path = "needed_tests.rs"]
+mod tests;

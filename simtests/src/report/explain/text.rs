@@ -1,0 +1,201 @@
+//! An explanation as text. The verdict and its cause come first, in lines of at most a hundred characters.
+use super::{
+    Detail, Needed,
+    events::Told,
+    needed::{SEEDS, kind, member_hit, phrase, relative},
+    sentence::sentence,
+    words,
+};
+use crate::{
+    plan::{Plan, parts::Part},
+    run::{
+        actors::FIRST_WATCHER,
+        recording::{
+            Recording,
+            derive::{self, Role},
+        },
+    },
+};
+use std::{collections::BTreeMap, fmt};
+
+const WIDTH: usize = 100;
+
+pub struct Explanation<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) recording: &'a Recording,
+    /// None if nothing was searched for.
+    pub(super) needed: Option<Needed>,
+    /// The violation itself, and what led to it.
+    pub(super) steps: Vec<Told>,
+    pub(super) others: Vec<Told>,
+    pub(super) detail: Detail,
+}
+
+impl fmt::Display for Explanation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        wrapped(f, &format!("{}: ", self.recording.verdict.checker), "  ", &sentence(self.recording))?;
+        if !self.steps.is_empty() {
+            writeln!(f, "\nSteps to the violation")?;
+            self.show_events(f, &self.steps)?;
+        }
+        wrapped(f, "  Then ", "    ", &self.members_then())?;
+        if let Some(needed) = &self.needed {
+            self.show_needed(f, needed)?;
+        }
+        if !self.others.is_empty() {
+            writeln!(f, "\nOther events that concern it")?;
+            self.show_events(f, &self.others)?;
+        }
+        writeln!(f)?;
+        self.show_settings(f)?;
+        if self.detail.everything {
+            writeln!(f, "\nThe checker's full report\n{}", self.recording.verdict.text)?;
+            write!(f, "\nThe plan\n{}", self.plan)?;
+        }
+        Ok(())
+    }
+}
+
+impl Explanation<'_> {
+    fn show_events(&self, f: &mut fmt::Formatter<'_>, events: &[Told]) -> fmt::Result {
+        for told in events {
+            let at = relative(told.at, self.recording.verdict.at);
+            wrapped(f, &format!("{at:>12}  "), "                ", &told.text)?;
+        }
+        Ok(())
+    }
+
+    /// The role, term and log of each member at the violation.
+    fn members_then(&self) -> String {
+        let at = self.recording.verdict.at;
+        let tracks = derive::tracks(self.recording);
+        let members = tracks.iter().enumerate().map(|(member, track)| {
+            let name = format!("m{}", member + 1);
+            let statuses =
+                || self.recording.raft_statuses.iter().filter(move |status| status.member == member);
+            let status = statuses().rfind(|status| status.at <= at).copied().unwrap_or_default();
+            let (term, commit, last) = (status.term, status.commit, status.last_index);
+            let Some(span) = track.roles.iter().rfind(|span| span.from <= at) else {
+                return format!("{name} is down");
+            };
+            let role = match span.is {
+                Role::Leader => "leads",
+                Role::Follower => "follows",
+                Role::Candidate | Role::PreCandidate => "campaigns",
+                Role::Booting => return format!("{name} boots"),
+                Role::Down => return format!("{name} is down"),
+            };
+            // A leader's own entries are behind those that it had when it was elected.
+            let before =
+                statuses().rfind(|status| status.at < span.from).map_or(0, |status| status.last_index);
+            let is_new = span.is == Role::Leader && commit <= before;
+            let note = if is_new { ", and has announced no commit of this term" } else { "" };
+            format!("{name} {role}, term {term}, commit {commit} of {last}{note}")
+        });
+        members.collect::<Vec<_>>().join("; ")
+    }
+
+    fn show_needed(&self, f: &mut fmt::Formatter<'_>, needed: &Needed) -> fmt::Result {
+        let Needed { needs, superfluous, failures, runs, is_complete } = needed;
+        let at = self.recording.verdict.at;
+        let sure = if *is_complete { "The failure needs" } else { "The failure needs at most" };
+        let rate = failures.map_or(String::new(), |n| format!("; with only this, {n} of {SEEDS} seeds fail"));
+        writeln!(f, "\n{sure} ({runs} runs without parts of the plan{rate})")?;
+        let (faults, others): (Vec<_>, Vec<_>) = needs.iter().partition(|need| need.part.is_fault());
+        if faults.is_empty() {
+            writeln!(f, "  no fault")?;
+        }
+        for need in faults {
+            let without = match need.failures {
+                Some(0) => " (no run fails without it)".to_owned(),
+                Some(n) => format!(" (without it, {n} of {SEEDS} seeds fail)"),
+                None => String::new(),
+            };
+            wrapped(f, "  ", "    ", &format!("{}{without}", self.fault(need.part)))?;
+        }
+        // The options of a few watchers may matter, those of many only fill the screen.
+        let is_long = others.len() > 4;
+        let others = others.iter().map(|need| match need.part {
+            Part::Watcher(i) if is_long => format!("watcher {}", FIRST_WATCHER + i),
+            part => phrase(self.plan, part, at),
+        });
+        let others: Vec<String> = others.collect();
+        if is_long && !is_complete {
+            let n = others.len();
+            writeln!(f, "  and perhaps some of {n} clients, watchers and settings: try a longer --budget")?;
+        } else if !others.is_empty() {
+            wrapped(f, "  and ", "    ", &others.join(", "))?;
+        }
+        if self.detail.everything {
+            for &part in superfluous {
+                wrapped(f, "  not needed: ", "    ", &phrase(self.plan, part, at))?;
+            }
+            return Ok(());
+        }
+        if superfluous.is_empty() {
+            return Ok(());
+        }
+        let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+        for &part in superfluous {
+            *kinds.entry(kind(self.plan, part)).or_default() += 1;
+        }
+        let named = |(kind, n): (String, usize)| if n == 1 { kind } else { format!("{kind} ({n})") };
+        let text = kinds.into_iter().map(named).collect::<Vec<_>>().join(", ");
+        wrapped(f, "  not needed: ", "    ", &text)
+    }
+
+    /// A fault that the failure needs, with the member that a triggered one hit.
+    fn fault(&self, part: Part) -> String {
+        let at = self.recording.verdict.at;
+        let Part::TriggeredFault(i) = part else { return phrase(self.plan, part, at) };
+        let triggered = &self.plan.triggered_faults[i];
+        match member_hit(triggered, self.recording) {
+            Some(member) => words::planned(triggered, &format!("m{}", member + 1), at),
+            None => phrase(self.plan, part, at),
+        }
+    }
+
+    fn show_settings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = &self.plan.settings;
+        let text = format!(
+            "{}, {}, heartbeat {} ms, election {} ms, pre-vote {}, a checkpoint after {} entries; the violation is at \
+             {:.3} s of {}",
+            count(settings.members, "member"),
+            count(self.plan.clients as usize, "client"),
+            settings.heartbeat.as_millis(),
+            settings.election.as_millis(),
+            if settings.pre_vote { "on" } else { "off" },
+            settings.snapshot_count,
+            self.recording.verdict.at as f64 / 1e9,
+            self.recording.title,
+        );
+        wrapped(f, "Settings: ", "  ", &text)
+    }
+}
+
+fn count(n: usize, what: &str) -> String {
+    format!("{n} {what}{}", if n == 1 { "" } else { "s" })
+}
+
+/// Writes a paragraph whose later lines are indented.
+fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, indent: &str, text: &str) -> fmt::Result {
+    let mut line = first.to_owned();
+    let mut is_begun = false;
+    for word in text.split(' ') {
+        if is_begun && line.chars().count() + 1 + word.chars().count() > WIDTH {
+            writeln!(f, "{line}")?;
+            indent.clone_into(&mut line);
+            is_begun = false;
+        }
+        if is_begun {
+            line.push(' ');
+        }
+        line.push_str(word);
+        is_begun = true;
+    }
+    writeln!(f, "{line}")
+}
+
+#[cfg(test)]
+#[path = "text_tests.rs"]
+mod tests;

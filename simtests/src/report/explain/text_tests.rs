@@ -1,0 +1,38 @@
+use super::*;
+use crate::{
+    report::explain::{
+        events,
+        named::Named,
+        needed::{Need, Relevance},
+        samples::stale_read,
+    },
+    run::Options,
+};
+
+#[test]
+fn the_first_lines_lead_to_the_cause() {
+    let (plan, recording) = (crate::run::plan(1, Options::default()), stale_read());
+    let told = events::events(&recording, &Named::by(&recording), &Relevance::default());
+    let (steps, others) = events::split(told, 10);
+    let needed = Needed {
+        needs: vec![Need { part: Part::Client(1), failures: Some(0) }],
+        superfluous: vec![Part::Client(0), Part::Client(2)],
+        failures: Some(7),
+        runs: 40,
+        is_complete: true,
+    };
+    let detail = Detail { events: 10, everything: false };
+    let text =
+        Explanation { plan: &plan, recording: &recording, needed: Some(needed), steps, others, detail }
+            .to_string();
+    let lines: Vec<&str> = text.lines().collect();
+    assert!(lines[0].starts_with("linearizability: #3 (get k of c1 at m1) was answered"), "{text}");
+    let at = |part: &str| {
+        lines.iter().position(|line| line.contains(part)).unwrap_or_else(|| panic!("{part}: {text}"))
+    };
+    assert!(at("-100.0 ms  #1 c0 at m1: put k=b") < at("m1 became leader term=3"));
+    assert!(at("m1 became leader term=3") < at("+0.0 ms  #3 c1 at m1: get k"));
+    assert!(at("The failure needs (40 runs") < at("not needed: client (2)"));
+    assert!(at("  and client c1") < at("Settings: "));
+    assert!(lines.iter().all(|line| line.chars().count() <= WIDTH), "{text}");
+}

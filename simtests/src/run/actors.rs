@@ -1,0 +1,134 @@
+//! The actors of a run: clients, an operator, and the nemesis. To add a kind, write a function that starts it, and list
+//! it.
+use crate::{
+    run::harness::Harness,
+    world::client::{
+        lease_keeper::LeaseKeeper,
+        lock_client::LockClient,
+        restricted_user::{Administrator, RestrictedUser},
+        status_poller::StatusPoller,
+        watcher::Watcher,
+    },
+    world::membership::Operator,
+    world::nemesis,
+    world::workload::Workload,
+};
+use detcd_runtime_sim::{Concern, Rng};
+
+/// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
+const ACTORS: [fn(&Harness); 11] = [
+    workload_clients,
+    status_poller,
+    start_lock_clients,
+    restricted_users,
+    administrator,
+    watchers,
+    queue_checker,
+    faults,
+    operator,
+    collect_for_model,
+    lease_keepers,
+];
+
+/// Client numbers. Clients of the workload count from 0.
+pub const FIRST_LOCK_CLIENT: u32 = 500;
+const FIRST_LEASE_KEEPER: u32 = 590;
+const STATUS_POLLER: u32 = 597;
+const OPERATOR: u32 = 598;
+const ADMINISTRATOR: u32 = 599;
+const FIRST_RESTRICTED_USER: u32 = 600;
+/// Watchers have numbers of their own.
+pub const FIRST_WATCHER: usize = 100;
+
+pub fn start(harness: &Harness) {
+    ACTORS.iter().for_each(|start| start(harness));
+}
+
+fn workload_clients(harness: &Harness) {
+    let plan = &harness.plan;
+    for number in (0..plan.clients).filter(|number| !plan.idle_clients.contains(number)) {
+        let workload = Workload::new(number, plan.keys, plan.large_permille, plan.mix.clone());
+        let client = harness.client(number);
+        harness.cluster.handle().spawn(client.work(workload, harness.clients_stop.reader()));
+    }
+}
+
+fn status_poller(harness: &Harness) {
+    if harness.plan.polls_status {
+        let turns = (!harness.plan.lock_clients.is_empty()).then(|| harness.turns.clone());
+        let (client, statuses) = (harness.client(STATUS_POLLER), harness.statuses.clone());
+        let poller = StatusPoller { client, statuses, turns };
+        harness.cluster.handle().spawn(poller.work(harness.clients_stop.reader()));
+    }
+}
+
+fn start_lock_clients(harness: &Harness) {
+    for (number, &contest) in (FIRST_LOCK_CLIENT..).zip(&harness.plan.lock_clients) {
+        let turns = harness.plan.services.then(|| harness.turns.clone());
+        let client = LockClient::new(harness.client(number), contest, turns);
+        harness.cluster.handle().spawn(client.work(harness.clients_stop.reader()));
+    }
+}
+
+fn user_names(harness: &Harness) -> Vec<String> {
+    (0..harness.plan.users).map(|number| format!("user{number}")).collect()
+}
+
+fn restricted_users(harness: &Harness) {
+    for (number, name) in (FIRST_RESTRICTED_USER..).zip(user_names(harness)) {
+        let user = RestrictedUser::new(harness.client(number), name, harness.permits.clone());
+        harness.cluster.handle().spawn(user.work(harness.clients_stop.reader()));
+    }
+}
+
+fn administrator(harness: &Harness) {
+    let (users, permits) = (user_names(harness), harness.permits.clone());
+    if !users.is_empty() {
+        let administrator = Administrator { client: harness.client(ADMINISTRATOR), users, permits };
+        harness.cluster.handle().spawn(administrator.work(harness.clients_stop.reader()));
+    }
+}
+
+fn watchers(harness: &Harness) {
+    let mut number = FIRST_WATCHER;
+    for watched in harness.watched.chunk_by(|_, next| next.wish().joins) {
+        let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
+        let watcher = Watcher { number, cluster: harness.cluster.clone(), rng, watched: watched.to_vec() };
+        number += watched.len();
+        harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
+    }
+}
+
+fn queue_checker(harness: &Harness) {
+    let (queues, cluster) = (harness.queues.clone(), harness.cluster.clone());
+    harness.cluster.handle().spawn(queues.watch(cluster, harness.observers_stop.reader()));
+}
+
+fn faults(harness: &Harness) {
+    let faults = nemesis::inject(harness.cluster.clone(), harness.plan.faults.clone());
+    harness.cluster.handle().spawn(faults);
+}
+
+fn operator(harness: &Harness) {
+    if harness.changes_members() {
+        let operator =
+            Operator { client: harness.client(OPERATOR), unsure: harness.membership_unsure.clone() };
+        let steps = harness.plan.membership_changes.clone();
+        harness.cluster.handle().spawn(operator.work(steps, harness.clients_stop.reader()));
+    }
+}
+
+fn collect_for_model(harness: &Harness) {
+    if harness.plan.has_model {
+        let (modelled, cluster) = (harness.modelled.clone(), harness.cluster.clone());
+        let stopped = harness.clients_stop.reader();
+        harness.cluster.handle().spawn(modelled.collect(cluster, harness.plan.storm_ns, stopped));
+    }
+}
+
+fn lease_keepers(harness: &Harness) {
+    for number in (FIRST_LEASE_KEEPER..).take(harness.plan.lease_keepers as usize) {
+        let keeper = LeaseKeeper { client: harness.client(number) };
+        harness.cluster.handle().spawn(keeper.work(harness.clients_stop.reader()));
+    }
+}

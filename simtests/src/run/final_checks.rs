@@ -1,0 +1,313 @@
+//! The end of a run: everything heals, then every member must answer, all must hold the same, and watchers must have
+//! heard all there is to hear. To add a check, write a function that does it, and list it.
+use crate::{
+    check::checkers::{self, Leases, Reach},
+    check::pace,
+    check::verdict::Verdict,
+    plan::auto_compaction::AutoCompaction,
+    run::harness::Harness,
+    world::client::{Client, ClientSettings},
+    world::membership,
+    world::nemesis::{self, FinalFault},
+    world::workload::Workload,
+};
+use detcd_core::Limits;
+use detcd_jepsen_like::history::Request;
+use detcd_runtime_sim::{Concern, Event, Latency, Rng};
+use std::{
+    cell::Cell,
+    future::{Future, ready},
+    pin::Pin,
+};
+
+/// The name of a broken rule, and how it was broken.
+type Finding = Option<(&'static str, String)>;
+
+type Check = for<'a> fn(&'a Closing<'a>) -> Pin<Box<dyn Future<Output = Finding> + 'a>>;
+
+/// Done in this order until one finds something.
+const CHECKS: [Check; 15] = [
+    |run| Box::pin(membership_converges(run)),
+    |run| Box::pin(members_answer(run)),
+    |run| Box::pin(members_can_change(run)),
+    |run| Box::pin(members_converge(run)),
+    |run| Box::pin(cluster_keeps_pace(run)),
+    |run| Box::pin(leases_expire(run)),
+    |run| Box::pin(members_are_equal(run)),
+    |run| Box::pin(members_showed_one_state(run)),
+    |run| Box::pin(ready(named("membership", run.cluster.roster().lacks()))),
+    |run| Box::pin(ready(named("same-state", checkers::same_everywhere(&run.cluster)))),
+    |run| Box::pin(ready(named("fencing", checkers::fenced(&run.chronicle.records())))),
+    |run| Box::pin(ready(state_follows_from_log(run))),
+    |run| Box::pin(ready(named("turns", run.turns.granted(&run.chronicle.records())))),
+    |run| Box::pin(watchers_heard_everything(run)),
+    |run| Box::pin(compactions_end(run)),
+];
+
+fn named(rule: &'static str, broken: Option<String>) -> Finding {
+    broken.map(|text| (rule, text))
+}
+
+struct Closing<'a> {
+    harness: &'a Harness,
+    /// Members must have converged by then.
+    deadline: Cell<u64>,
+    /// How long a request of a check may take.
+    timeout_ns: u64,
+}
+
+impl std::ops::Deref for Closing<'_> {
+    type Target = Harness;
+
+    fn deref(&self) -> &Harness {
+        self.harness
+    }
+}
+
+/// Ends the storm, lets the cluster recover, and checks it.
+pub async fn check(harness: &Harness) -> Verdict {
+    let (cluster, auto_compaction) = (&harness.cluster, harness.plan.settings.auto_compaction);
+    // Without load: a member with a narrow window and a slow disk might lag for ever.
+    harness.clients_stop.set(true);
+    end_storm(harness);
+    if harness.changes_members() {
+        cluster.handle().spawn(membership::steward(cluster.clone(), harness.observers_stop.reader()));
+    }
+    let election_ns = cluster.settings().election.as_nanos();
+    // Lost requests take the room of others until they time out.
+    let has_little_room = cluster.settings().limits.requests_waiting < Limits::default().requests_waiting;
+    // A member whose name was lost on its way to the log retries only after a request would have timed out. So does
+    // automatic compaction, which full members wait for.
+    let waits_for_timeout = harness.changes_members()
+        || cluster.serves_when_ready
+        || has_little_room
+        || auto_compaction != AutoCompaction::None;
+    let recovery_ns =
+        if waits_for_timeout { 24 * election_ns + 9_000_000_000 } else { 12 * election_ns + 3_000_000_000 };
+    // The first snapshot can be one of an earlier term.
+    let patience_ns = recovery_ns
+        + 2 * snapshot_ns(harness)
+        + pace::backlog_ns(&harness.plan)
+        + auto_compaction.patience_ns();
+    let run = Closing {
+        harness,
+        deadline: Cell::new(cluster.handle().now() + patience_ns),
+        timeout_ns: 3 * election_ns + 200_000_000,
+    };
+    for check in CHECKS {
+        if let Some((checker, text)) = check(&run).await {
+            return Verdict::Fail { checker: checker.into(), text };
+        }
+    }
+    Verdict::Clean
+}
+
+/// Before a snapshot, its sender waits up to two seconds for the peer to say which part it has. That can be lost.
+fn snapshot_ns(harness: &Harness) -> u64 {
+    if harness.plan.weather.loss_permille > 0 { 2_000_000_000 } else { 0 }
+}
+
+/// Heals everything but what the plan lets fail permanently.
+fn end_storm(harness: &Harness) {
+    let (cluster, permanent) = (&harness.cluster, &harness.plan.permanent);
+    let mut leaders: Vec<_> =
+        (0..cluster.len()).filter_map(|slot| Some((slot, cluster.update(slot)?.raft_status))).collect();
+    leaders
+        .retain(|(slot, status)| status.leader == Some(cluster.handle().enter(|world| world.id_of(*slot))));
+    // Deposed leaders may still believe that they lead.
+    let leader = leaders.into_iter().max_by_key(|(_, status)| status.term).map(|(slot, _)| slot);
+    let mut failing = permanent.leaving.clone();
+    let mut deaf = None;
+    // After membership changes, a quorum may need every voter that is left.
+    let voters = cluster.roster().newest().iter().filter(|member| !member.is_learner).count();
+    let needs_all = harness.changes_members() && (harness.membership_unsure.is_set() || voters < 3);
+    match permanent.final_fault {
+        FinalFault::Beheads | FinalFault::Deafens if needs_all => {}
+        FinalFault::None => {}
+        FinalFault::Beheads => failing.extend(leader),
+        FinalFault::Deafens => deaf = leader,
+    }
+    cluster.handle().enter(|world| {
+        if permanent.final_fault != FinalFault::None && leader.is_some() {
+            world.count(if deaf.is_some() { "last blow: deaf leader" } else { "last blow: dead leader" });
+        }
+        nemesis::heal(world, &failing, deaf);
+    });
+}
+
+/// How long a member may take before its membership is checked again, in nanoseconds.
+const LOOK_NS: u64 = 500_000_000;
+
+impl Closing<'_> {
+    /// A client with a perfect link to one member.
+    fn client(&self, number: u32, member: usize, generator: u64) -> Client {
+        let client_settings = ClientSettings {
+            link: Latency::new(50, 300, 0, 0),
+            loss_permille: 0,
+            timeout_ns: self.timeout_ns,
+            think: Latency::new(1_000, 1_000, 0, 0),
+            stay_permille: 1000,
+            speed_spread_permille: 0,
+        };
+        Client {
+            number,
+            cluster: self.cluster.clone(),
+            recorder: self.recorder.clone(),
+            chronicle: self.chronicle.clone(),
+            leases: Leases::default(),
+            client_settings,
+            rng: Rng::split(self.plan.seed, Concern::Workload, generator),
+            member,
+            user: None,
+        }
+    }
+
+    /// Gives the members at least two more seconds, since a request may still be in flight.
+    fn extend_deadline(&self) -> u64 {
+        let deadline = self.deadline.get().max(self.cluster.handle().now() + 2_000_000_000);
+        self.deadline.set(deadline);
+        deadline
+    }
+
+    async fn converge(&self, deadline: u64) -> Finding {
+        let reach = checkers::converge(&self.cluster, deadline).await;
+        if let Reach::Not(obstacle) = reach { Some(("convergence", obstacle)) } else { None }
+    }
+}
+
+async fn membership_converges(run: &Closing<'_>) -> Finding {
+    if run.changes_members() { run.converge(run.deadline.get()).await } else { None }
+}
+
+/// Every voter must answer a write and a read.
+async fn members_answer(run: &Closing<'_>) -> Finding {
+    let (cluster, deadline) = (&run.cluster, run.deadline.get());
+    let handle = cluster.handle();
+    for member in cluster.living() {
+        if !cluster.votes(member) {
+            continue;
+        }
+        let mut client = run.client(run.plan.clients + member as u32, member, 1000 + member as u64);
+        let key = Workload::key(0);
+        for request in [Request::put(key, format!("closing-{member}")), Request::Range(Workload::all_keys())]
+        {
+            let mut answered = false;
+            while !answered {
+                answered = client.insist(request.clone(), deadline.min(handle.now() + LOOK_NS)).await;
+                let is_over = handle.now() >= deadline
+                    || handle.enter(|world| {
+                        !world.violations().is_empty() || world.has_failed_permanently(member)
+                    });
+                // A membership change may have been in flight.
+                if is_over || !cluster.votes(member) {
+                    break;
+                }
+            }
+            if !answered {
+                if handle.enter(|world| world.has_failed_permanently(member)) || !cluster.votes(member) {
+                    break;
+                }
+                let text = format!("m{} did not answer in time after everything healed", member + 1);
+                return Some(("liveness", text));
+            }
+        }
+    }
+    None
+}
+
+async fn members_can_change(run: &Closing<'_>) -> Finding {
+    if !run.changes_members() {
+        return None;
+    }
+    let number = run.plan.clients + run.cluster.len() as u32;
+    let client = run.client(number, 0, 1000 + u64::from(number));
+    let can = membership::can_still_change(client, run.deadline.get()).await;
+    (!can).then(|| ("liveness", "the members cannot be changed any more".to_string()))
+}
+
+async fn members_converge(run: &Closing<'_>) -> Finding {
+    run.converge(run.extend_deadline()).await
+}
+
+async fn cluster_keeps_pace(run: &Closing<'_>) -> Finding {
+    named("pace", pace::check(run.harness).await)
+}
+
+async fn leases_expire(run: &Closing<'_>) -> Finding {
+    named("lease-late", checkers::run_out(&run.cluster, &run.leases, snapshot_ns(run.harness)).await)
+}
+
+async fn members_are_equal(run: &Closing<'_>) -> Finding {
+    let (cluster, deadline) = (&run.cluster, run.extend_deadline());
+    let mut is_sure = false;
+    loop {
+        if let Some(finding) = run.converge(deadline).await {
+            return Some(finding);
+        }
+        let wrong = match checkers::equal_state(cluster).await {
+            Some(text) => Some(("equal-state", text)),
+            None => {
+                let puts = run.recorder.puts();
+                checkers::acknowledged(cluster, &puts).await.map(|text| ("acknowledged", text))
+            }
+        };
+        match wrong {
+            None => break,
+            Some(finding) if is_sure && checkers::is_settled(cluster) => return Some(finding),
+            // Checked twice: a lease may have expired meanwhile, or a member that was shutting down may have restarted
+            // and not applied its log yet.
+            Some(_) => is_sure = checkers::is_settled(cluster),
+        }
+        cluster.handle().nap(LOOK_NS).await;
+    }
+    cluster.handle().enter(|world| world.record(&Event::Harness { line: "all members are equal" }));
+    None
+}
+
+async fn members_showed_one_state(run: &Closing<'_>) -> Finding {
+    for member in run.cluster.living() {
+        let Some((node, life)) = run.cluster.node(member) else { continue };
+        let update = node.latest();
+        if let Some(text) = run.chronicle.look(member, life, &update, &run.recorder) {
+            return Some(("same-state", text));
+        }
+        let (applied, members) = (update.raft_status.applied, &update.view.members);
+        if let Some(text) = run.cluster.roster().look(member, applied, members) {
+            return Some(("membership", text));
+        }
+    }
+    None
+}
+
+/// Applying the log from its first entry must give the state of the members; automatic compactions must keep to their
+/// settings.
+fn state_follows_from_log(run: &Closing<'_>) -> Finding {
+    let log = run.rebuilt.log(&run.cluster)?;
+    if let Some(text) = run.rebuilt.differs(&run.cluster, &log) {
+        return Some(("state-of-log", text));
+    }
+    if run.plan.has_model {
+        match run.modelled.compare(&run.cluster, &log) {
+            Ok(n) => run.cluster.handle().enter(|world| world.count_many("judged: states by a model", n)),
+            Err(text) => return Some(("reference-model", text)),
+        }
+    }
+    let auto_compaction = run.plan.settings.auto_compaction;
+    if auto_compaction == AutoCompaction::None {
+        return None;
+    }
+    let config = run.cluster.config(0);
+    let check = |history: &_| run.retained.check(&config, &log, auto_compaction, history);
+    named("retention", run.recorder.read(check))
+}
+
+async fn watchers_heard_everything(run: &Closing<'_>) -> Finding {
+    let mut compactions = run.recorder.read(checkers::compactions);
+    compactions.extend(Some(run.initial.compacted).filter(|&bound| bound > 0));
+    let bounds = || &compactions | &run.retained.bounds();
+    named("watch", checkers::hear_out(&run.cluster, &run.chronicle, bounds, &run.watched).await)
+}
+
+async fn compactions_end(run: &Closing<'_>) -> Finding {
+    named("compaction", checkers::all_removed(&run.cluster).await)
+}

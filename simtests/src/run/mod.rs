@@ -1,0 +1,362 @@
+//! One run: a seed is drawn into a plan, a cluster lives through it, and checkers give a verdict.
+//!
+//! `actors` lists who does something during the run, `final_checks` what is checked after it. Invariants, which hold at
+//! every event, are observers of the world and are added here.
+pub(crate) mod actors;
+pub(crate) mod final_checks;
+pub(crate) mod harness;
+pub mod outcome;
+pub mod recording;
+pub(crate) mod trials;
+
+pub use crate::{check::verdict::Verdict, run::outcome::Outcome};
+
+use crate::{
+    check::checkers::{self, Initial, Linear, Made, Seen},
+    check::invariants::{
+        Canary, Checkpoints, Durability, HaltsWithReason, NoCorruption, NoVoteWithoutTail, OneLeaderPerTerm,
+    },
+    check::probes::Probes,
+    check::spec::{self, RaftSpec},
+    plan::{Plan, auto_compaction::AutoCompaction, origin::Beginning, profile::Profile, token::Engine},
+    run::{harness::Harness, recording::recorder::RunRecorder},
+    search::explore::Scout,
+    world::cluster::Cluster,
+    world::nemesis::{Supervisor, Triggers},
+};
+use detcd_core::SeededBugs;
+use detcd_jepsen_like::history::History;
+use detcd_runtime_sim::{
+    HAS_MADSIM, Keep, RecordedChoices, World, WorldHandle, choices, perform, perform_queued, perform_tasks,
+};
+use rustix::time::{ClockId, clock_gettime};
+use std::sync::Arc;
+
+/// How a seed is run.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub engine: Engine,
+    pub profile: Profile,
+    pub bugs: SeededBugs,
+    /// Keep the transcript's text.
+    pub trace: bool,
+    /// Keep everything, for [`Outcome::recording`].
+    pub record: bool,
+    /// Use triggered faults. Otherwise as many faults happen at random times.
+    pub aims: bool,
+    /// Also check causes: what a member must have on disk before it sends a message.
+    pub causes: bool,
+    /// Report a violation as soon as the transcript has this many events, to test the reporting.
+    pub canary: Option<u64>,
+    /// Compare every step of Raft with its specification.
+    pub spec: SpecChecks,
+}
+
+/// When Raft is compared with its specification.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SpecChecks {
+    /// As the plan says.
+    #[default]
+    Planned,
+    Always,
+    /// Always, and nothing else is checked.
+    Only,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            engine: Engine::default(),
+            profile: Profile::Swarm,
+            bugs: SeededBugs::NONE,
+            trace: false,
+            record: false,
+            aims: true,
+            causes: true,
+            canary: None,
+            spec: SpecChecks::Planned,
+        }
+    }
+}
+
+/// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
+const BUDGET: u64 = 5_000_000;
+
+/// Runs a seed. Deterministic: everything follows from the seed and the options.
+pub fn run(seed: u64, options: Options) -> Outcome {
+    run_plan(plan(seed, options), options)
+}
+
+/// The plan of a seed under these options.
+pub fn plan(seed: u64, options: Options) -> Plan {
+    let plan = options.profile.plan(seed, options.bugs);
+    if options.aims { plan } else { plan.without_aim() }
+}
+
+pub fn run_plan(plan: Plan, options: Options) -> Outcome {
+    run_plan_with(plan, options, Choices::Draw).outcome
+}
+
+/// Where the random choices of a run come from.
+#[derive(Clone, Debug)]
+pub enum Choices {
+    /// From the seed.
+    Draw,
+    /// From the seed, and recorded.
+    Record,
+    /// From a recording, and from the seed where the run asks for other choices.
+    Replay(RecordedChoices),
+}
+
+/// A run with its choices.
+#[derive(Debug)]
+pub struct RecordedRun {
+    pub outcome: Outcome,
+    /// With [`Choices::Record`].
+    pub choices: Option<RecordedChoices>,
+    /// Where a replay first asked for a choice that was not recorded.
+    pub diverged: Option<String>,
+}
+
+pub fn run_plan_with(plan: Plan, options: Options, source: Choices) -> RecordedRun {
+    run_plan_seen_by(None, plan, options, source)
+}
+
+/// The same, with one more observer. The run does not depend on it.
+pub(crate) fn run_plan_seen_by(
+    scout: Option<Scout>,
+    mut plan: Plan,
+    options: Options,
+    source: Choices,
+) -> RecordedRun {
+    let (seed, branches) = (plan.seed, plan.branches);
+    plan.settings.bugs = options.bugs;
+    let broken = |why| {
+        let outcome = Outcome { seed, branches, verdict: Verdict::Broken(why), ..Outcome::default() };
+        RecordedRun { outcome, choices: None, diverged: None }
+    };
+    if let Err(gap) = plan.check() {
+        return broken(format!("the plan cannot be run: {gap}"));
+    }
+    let records = matches!(source, Choices::Record);
+    let compacts = plan.settings.auto_compaction != AutoCompaction::None;
+    let scenario = move || {
+        let begun = thread_cpu_ns();
+        match source {
+            Choices::Record => choices::record(),
+            Choices::Replay(recorded) if !recorded.is_empty() => choices::replay(recorded),
+            Choices::Draw | Choices::Replay(_) if branches.is_empty() => {}
+            Choices::Draw | Choices::Replay(_) => choices::draw(),
+        }
+        async move {
+            let (mut outcome, evidence) = simulate(plan, options, scout).await;
+            outcome.cpu_ns = thread_cpu_ns() - begun;
+            (outcome, evidence, choices::finish())
+        }
+    };
+    let ran = match options.engine {
+        Engine::Member if !HAS_MADSIM => return broken("this build has no madsim".to_owned()),
+        Engine::Member => perform(seed, scenario),
+        Engine::Replica => perform_queued(seed, scenario),
+        Engine::Queue => perform_tasks(seed, scenario),
+    };
+    let (mut outcome, evidence, recorded) = match ran {
+        Ok(ran) => ran,
+        Err(panic) => return broken(panic),
+    };
+    let before = thread_cpu_ns();
+    check_history(&mut outcome, evidence.seen(compacts), options.trace, options.spec == SpecChecks::Only);
+    outcome.cpu_ns += thread_cpu_ns() - before;
+    let (recorded, diverged) = recorded.unzip();
+    RecordedRun { outcome, choices: recorded.filter(|_| records), diverged: diverged.flatten() }
+}
+
+/// The CPU time of this thread, in nanoseconds.
+pub(crate) fn thread_cpu_ns() -> u64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    let (seconds, nanos) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
+    seconds.unwrap_or(0) * 1_000_000_000 + nanos.unwrap_or(0)
+}
+
+fn check_history(outcome: &mut Outcome, seen: Seen, trace: bool, skips_history: bool) {
+    if outcome.verdict == Verdict::Clean && !skips_history {
+        match checkers::linearizable(seen) {
+            Linear::Legal(stats) => outcome.stats = stats,
+            Linear::Illegal(_) if outcome.counts.contains_key(BROKEN_PROMISE) => {
+                *outcome.counts.entry(LOSS).or_default() += 1;
+            }
+            Linear::Illegal(text) => {
+                outcome.verdict = Verdict::Fail { checker: "linearizability".into(), text }
+            }
+            Linear::Unknown(why) => outcome.verdict = Verdict::Unknown(why),
+        }
+    }
+    (outcome.work.answers, outcome.work.writes) = (outcome.stats.checked, outcome.stats.writes);
+    let idle = outcome.idle().into_iter().map(|checker| (checker, 1));
+    for (what, n) in outcome.work.lines().into_iter().filter(|(_, n)| *n > 0).chain(idle) {
+        *outcome.counts.entry(what).or_default() += n;
+    }
+    if let Some(recording) = &mut outcome.recording {
+        recording.conclude(&outcome.verdict, outcome.digest);
+        outcome.text = trace.then(|| recording.text());
+    }
+}
+
+/// The input of the checkers of a whole history.
+struct Evidence {
+    history: History,
+    made: Arc<Made>,
+    initial: Initial,
+}
+
+impl Evidence {
+    fn seen(&self, compacts: bool) -> Seen<'_> {
+        Seen { history: &self.history, made: &self.made, initial: &self.initial, compacts }
+    }
+}
+
+/// Runs the plan inside a simulated world.
+async fn simulate(plan: Plan, options: Options, scout: Option<Scout>) -> (Outcome, Evidence) {
+    let keep = match (options.record, options.trace) {
+        (true, _) => Keep::Events,
+        (false, true) => Keep::Text,
+        (false, false) => Keep::Nothing,
+    };
+    let (settings, clocks) = (plan.settings.clone(), plan.clocks.clone());
+    let mut cluster = Cluster::new(plan.seed, settings, clocks, plan.weather, keep, BUDGET);
+    let handle = cluster.handle().clone();
+    let beginning = plan.origin.begin(&cluster.settings().founders(), &cluster.config(0));
+    // A member that has not caught up yet would show less than there was at the beginning.
+    cluster.serves_when_ready = beginning.is_some();
+    let recorder = options.record.then(|| RunRecorder::begin(&handle, plan.to_string()));
+    let harness = Harness::new(plan, cluster, beginning.as_ref(), options.record);
+    handle.enter(|world| {
+        begin(&harness, beginning.as_ref(), options, world);
+        for &branch in harness.plan.branches.iter() {
+            world.after(branch.at_ns(), move |world| branch.begin(world));
+        }
+        if let Some(scout) = scout {
+            world.add_observer(scout);
+        }
+    });
+    actors::start(&harness);
+    storm(&handle, harness.plan.storm_ns).await;
+    let mut verdict = Verdict::Clean;
+    if handle.enter(|world| world.violations().is_empty()) {
+        let checked = final_checks::check(&harness).await;
+        if options.spec != SpecChecks::Only {
+            verdict = checked;
+        }
+    }
+    harness.clients_stop.set(true);
+    harness.observers_stop.set(true);
+
+    let (acked, times) = (harness.recorder.acked(), harness.recorder.times());
+    let (history, made) = (harness.recorder.take(), harness.chronicle.records());
+    let evidence = Evidence { history, made, initial: harness.initial.clone() };
+    let seen = evidence.seen(harness.plan.settings.auto_compaction != AutoCompaction::None);
+    let (work, expected) = (harness.work(), harness.expected());
+    let outcome = handle.enter(|world| {
+        let mut event = world.events();
+        if let Some(violation) = world.violations().first() {
+            event = violation.event;
+            verdict = Verdict::Fail { checker: violation.checker.clone(), text: violation.text.clone() };
+        }
+        excuse(&mut verdict, world);
+        let failed = (0..world.len()).filter(|&slot| world.has_failed_permanently(slot)).count();
+        world.count_many("process: dead for good", failed as u64);
+        Outcome {
+            seed: harness.plan.seed,
+            members: harness.plan.settings.members,
+            verdict,
+            digest: world.digest(),
+            events: world.events(),
+            event,
+            simulated_ns: world.now(),
+            counts: world.counts().clone(),
+            work,
+            expected,
+            acked,
+            branches: harness.plan.branches,
+            failed_ns: world.violations().first().map(|violation| violation.at),
+            text: world.take_text(),
+            recording: recorder.map(|recorder| {
+                Box::new(recorder.finish(harness.plan.seed, world, seen, &times, &harness.watched))
+            }),
+            ..Outcome::default()
+        }
+    });
+    harness.cluster.end().await;
+    (outcome, evidence)
+}
+
+/// Adds the observers of the world, and starts the members. Seeds depend on the order of observers: add new ones at the
+/// end.
+fn begin(harness: &Harness, beginning: Option<&Beginning>, options: Options, world: &mut World) {
+    let (plan, members) = (&harness.plan, harness.cluster.len());
+    let past = beginning.map_or(&[][..], |beginning| &beginning.entries);
+    world.add_observer(OneLeaderPerTerm::default());
+    world.add_observer(HaltsWithReason::new(members));
+    world.add_observer(if harness.changes_members() {
+        let roster = harness.cluster.roster().clone();
+        Durability::of_changing(roster, plan.settings.members, members, options.causes).behind(past)
+    } else {
+        Durability::new(members, options.causes).behind(past)
+    });
+    world.add_observer(NoVoteWithoutTail::new(members));
+    world.add_observer(Checkpoints::new(options.causes));
+    world.add_observer(NoCorruption);
+    world.add_observer(harness.rebuilt.clone());
+    if plan.settings.auto_compaction != AutoCompaction::None {
+        world.add_observer(harness.retained.clone());
+    }
+    world.add_observer(Probes::new(members, plan.settings.max_inflight_messages));
+    if !plan.triggered_faults.is_empty() {
+        world.add_observer(Triggers::new(plan.triggered_faults.clone(), members));
+    }
+    world.add_observer(Supervisor::new(plan.seed, plan.settings.election.as_nanos()));
+    if plan.burst.requests > 0 {
+        world.add_observer(harness.traffic.clone());
+    }
+    if let Some(at) = options.canary {
+        world.add_observer(Canary { at });
+    }
+    if plan.checks_raft_spec || options.spec != SpecChecks::Planned {
+        world.traces_raft = true;
+        world.only_checker = (options.spec == SpecChecks::Only).then_some(spec::CHECKER);
+        world.add_observer(RaftSpec::new(harness.cluster.roster().clone()));
+    }
+    if let Some(beginning) = beginning {
+        beginning.write(world);
+    }
+    if let Some(counted) = plan.origin.counted() {
+        world.count(counted);
+    }
+    for member in 0..members {
+        world.disk_mut(member).knobs = plan.disk.clone();
+        world.start(member);
+    }
+}
+
+/// Counts violations that no member can be blamed for; see [`World::is_excused`].
+const LOSS: &str = "loss by a lying disk";
+
+/// Counts runs in which a disk lost what a sync had promised.
+const BROKEN_PROMISE: &str = "disk: promise broken";
+
+fn excuse(verdict: &mut Verdict, world: &mut World) {
+    if matches!(verdict, Verdict::Fail { checker, .. } if world.is_excused(checker)) {
+        world.count(LOSS);
+        *verdict = Verdict::Clean;
+    }
+    if world.is_excused("linearizability") {
+        world.count(BROKEN_PROMISE);
+    }
+}
+
+/// Waits for the end of the storm, or for the first violation.
+async fn storm(handle: &WorldHandle, until: u64) {
+    while handle.now() < until && handle.enter(|world| world.violations().is_empty()) {
+        handle.nap_until(until.min(handle.now() + 50_000_000)).await;
+    }
+}

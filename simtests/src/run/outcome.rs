@@ -1,0 +1,61 @@
+//! The outcome of a run.
+use crate::{
+    check::checkers::{Expected, Work},
+    check::verdict::Verdict,
+    plan::{branch::Branches, token::Token},
+    run::{Options, recording::Recording},
+};
+use detcd_jepsen_like::check::Stats;
+use detcd_runtime_sim::Digest;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    pub seed: u64,
+    /// Members of the cluster at the beginning.
+    pub members: usize,
+    pub verdict: Verdict,
+    /// Identifies the transcript. The same seed gives the same digest in every process.
+    pub digest: Digest,
+    pub events: u64,
+    /// The length of the transcript when the first violation was reported; `events` if there was none.
+    pub event: u64,
+    pub simulated_ns: u64,
+    /// How often each fault, moment or probe was seen.
+    pub counts: BTreeMap<&'static str, u64>,
+    pub stats: Stats,
+    /// How much each checker had to check.
+    pub work: Work,
+    /// Which checkers the plan gives work to.
+    pub expected: Expected,
+    /// Requests that succeeded.
+    pub acked: u64,
+    /// CPU time of running and checking. The only field that differs between runs of one seed.
+    pub cpu_ns: u64,
+    /// Simulated time of the first violation that was reported during the run.
+    pub failed_ns: Option<u64>,
+    /// The transcript's text, with `Options::trace`.
+    pub text: Option<String>,
+    /// Everything that happened, with `Options::record`; it lacks the command that replays it.
+    pub recording: Option<Box<Recording>>,
+    /// Where it left the run of its seed.
+    pub branches: Branches,
+}
+
+impl Outcome {
+    /// The token that repeats this run.
+    pub fn token(&self, options: Options) -> Token {
+        let Options { profile, engine, .. } = options;
+        Token { branches: self.branches, ..Token::now(self.seed, profile, engine) }
+    }
+
+    /// Whether a run is clean only because some checker saw next to nothing of what the plan meant it to check.
+    pub fn is_vacuous(&self) -> bool {
+        !self.idle().is_empty()
+    }
+
+    /// The checkers that a clean run left without work.
+    pub fn idle(&self) -> Vec<&'static str> {
+        if self.verdict == Verdict::Clean { self.work.idle(&self.expected) } else { Vec::new() }
+    }
+}

@@ -1,0 +1,227 @@
+//! One run as a value: all that a person, a page or another tool needs to see what happened. It can be read without the
+//! simulator.
+//!
+//! A run is recorded only with [`Options::record`](crate::run::Options::record), which does not change its digest.
+pub mod derive;
+pub mod points;
+pub mod recorder;
+
+use super::recording::points::Point;
+use crate::{check::spec::TracedStep, check::verdict::Verdict};
+use detcd_jepsen_like::history::{KeyValue, Operation};
+use detcd_runtime_sim::{Digest, Event, Recorded, Slot};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The version of the format. Readers refuse any other.
+pub const FORMAT: u32 = 1;
+
+/// Times are simulated nanoseconds since the beginning; members are slots from 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recording {
+    pub format: u32,
+    pub title: String,
+    pub seed: String,
+    pub verdict: RecordedVerdict,
+    /// The command that replays the run.
+    pub replay: String,
+    pub configuration: Vec<Line>,
+    /// Injected faults, in order.
+    pub faults: Vec<Fault>,
+    pub members: usize,
+    pub simulated_ns: u64,
+    pub digest: String,
+    pub events: Vec<Recorded>,
+    pub calls: Vec<Call>,
+    pub watchers: Vec<Watcher>,
+    /// Term, commit index and last index of each member, whenever they changed.
+    #[serde(rename = "standings")]
+    pub raft_statuses: Vec<RaftStatus>,
+    pub counts: BTreeMap<String, u64>,
+    /// The durable files of the members' logs at the end.
+    #[serde(skip)]
+    pub files: Vec<MemberFile>,
+    /// The recordings of the members' lives, as `etcd --record` writes them.
+    #[serde(skip)]
+    pub lives: Vec<MemberFile>,
+    #[serde(skip)]
+    pub raft_steps: RaftSteps,
+}
+
+/// Every step of Raft. Not compared: the events differ if the steps do.
+#[derive(Clone, Debug, Default)]
+pub struct RaftSteps(pub Arc<Vec<TracedStep>>);
+
+impl PartialEq for RaftSteps {
+    fn eq(&self, _: &RaftSteps) -> bool {
+        true
+    }
+}
+
+impl Eq for RaftSteps {}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberFile {
+    pub member: Slot,
+    pub name: String,
+    pub content: Vec<u8>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedVerdict {
+    /// CLEAN, FAIL, UNKNOWN or BROKEN.
+    pub word: String,
+    #[serde(rename = "judge")]
+    pub checker: String,
+    pub text: String,
+    pub at: u64,
+    /// The event that reports the violation, if it was found during the run.
+    pub event: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Line {
+    pub label: String,
+    pub text: String,
+}
+
+/// An injected fault. `from` equals `upto` if it had no duration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fault {
+    pub from: u64,
+    pub upto: u64,
+    pub text: String,
+    pub members: Vec<Slot>,
+    /// The event that announces it.
+    pub event: usize,
+}
+
+/// One request of one client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// Its index in the history.
+    pub id: usize,
+    pub client: u32,
+    pub member: Option<Slot>,
+    pub call: u64,
+    pub ret: Option<u64>,
+    pub request: String,
+    pub response: String,
+    #[serde(rename = "fate")]
+    pub result: CallResult,
+    /// When it took effect, if revisions tell.
+    pub point: Option<Point>,
+    /// Whether it proves that the history is not linearizable.
+    #[serde(rename = "accused")]
+    pub evidence: Evidence,
+    pub call_event: Option<usize>,
+    pub ret_event: Option<usize>,
+    pub operation: Operation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CallResult {
+    Ok,
+    Refused,
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Evidence {
+    #[default]
+    No,
+    Witness,
+    Impossible,
+}
+
+/// A watching client, with every stream it had.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watcher {
+    pub number: usize,
+    pub key: String,
+    pub range_end: String,
+    pub prev_kv: bool,
+    pub no_puts: bool,
+    pub no_deletes: bool,
+    pub streams: Vec<WatchStream>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchStream {
+    pub at: u64,
+    pub member: Slot,
+    /// 0 for the current revision.
+    pub start_revision: i64,
+    pub replies: Vec<Reply>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reply {
+    pub at: u64,
+    pub revision: i64,
+    pub created: bool,
+    pub cancelled: bool,
+    pub compact_revision: i64,
+    pub events: Vec<Change>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    pub is_delete: bool,
+    pub kv: KeyValue,
+    pub prev_kv: Option<KeyValue>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaftStatus {
+    pub at: u64,
+    pub member: Slot,
+    pub term: u64,
+    pub commit: u64,
+    pub last_index: u64,
+}
+
+impl Recording {
+    /// The transcript's text.
+    pub fn text(&self) -> String {
+        self.events.iter().map(|kept| self.line(kept) + "\n").collect()
+    }
+
+    fn line(&self, kept: &Recorded) -> String {
+        detcd_runtime_sim::transcript::line(kept.at, &kept.event)
+    }
+
+    pub fn parse(json: &str) -> Result<Recording, String> {
+        let recording: Recording =
+            serde_json::from_str(json).map_err(|error| format!("not a recording: {error}"))?;
+        if recording.format == FORMAT {
+            Ok(recording)
+        } else {
+            Err(format!("a recording of format {}, and only {FORMAT} is known", recording.format))
+        }
+    }
+
+    /// Sets the verdict, and finds the event that reports it.
+    pub fn conclude(&mut self, verdict: &Verdict, digest: Digest) {
+        self.digest = digest.to_string();
+        let (word, checker, text) = match verdict {
+            Verdict::Clean => ("CLEAN", "", ""),
+            Verdict::Fail { checker, text } => ("FAIL", checker.as_str(), text.as_str()),
+            Verdict::Unknown(text) => ("UNKNOWN", "linearizability", text.as_str()),
+            Verdict::Broken(text) => ("BROKEN", "simulator", text.as_str()),
+        };
+        let reported = format!("{checker}: {text}");
+        let event = self.events.iter().position(
+            |kept| matches!(&kept.event, Event::Harness { line } if !checker.is_empty() && *line == reported),
+        );
+        let mut at = event.map_or(self.simulated_ns, |event| self.events[event].at);
+        if checker == "linearizability" {
+            let impossible = self.calls.iter().find(|call| call.evidence == Evidence::Impossible);
+            at = impossible.and_then(|call| call.ret).unwrap_or(at);
+        }
+        self.verdict =
+            RecordedVerdict { word: word.into(), checker: checker.into(), text: text.into(), at, event };
+    }
+}

@@ -1,0 +1,166 @@
+//! Measures how many random seeds and how much CPU time it takes to find each seeded bug, several times with different
+//! seeds.
+use super::catalogue::Entry;
+use crate::{
+    run::{self, Options, Verdict, thread_cpu_ns},
+    search::{explore::Search, shrink},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Effort {
+    /// How often to find each bug.
+    pub catches: u64,
+    /// Maximum number of seeds for one catch.
+    pub seeds_max: u64,
+    pub jobs: usize,
+    /// How long to shrink the first failure.
+    pub shrink: Option<Duration>,
+    /// Search instead of running one seed after another.
+    pub explores: bool,
+}
+
+/// The distance between the first seeds of two catches.
+const STRIDE: u64 = 1_000_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catch {
+    /// The seed that found the bug.
+    pub seed: u64,
+    /// The number of seeds run, including that one.
+    pub seeds: u64,
+    pub cpu_ns: u64,
+    #[serde(rename = "judge")]
+    pub checker: String,
+}
+
+/// All attempts to find one bug.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Found {
+    pub catches: Vec<Catch>,
+    /// Seeds run by attempts that found nothing.
+    pub missed_seeds: u64,
+    /// Their CPU time.
+    #[serde(default)]
+    pub missed_cpu_ns: u64,
+    /// The smallest failing plan in one line, and its number of faults.
+    pub smallest: Option<(String, u64)>,
+}
+
+impl Found {
+    /// Mean number of seeds per catch; None if some attempt failed.
+    pub fn seeds_mean(&self) -> Option<f64> {
+        let seeds: u64 = self.catches.iter().map(|catch| catch.seeds).sum();
+        (self.missed_seeds == 0 && !self.catches.is_empty()).then(|| seeds as f64 / self.catches.len() as f64)
+    }
+}
+
+/// Results by the name of the bug.
+pub type Finds = BTreeMap<String, Found>;
+
+/// Looks for these bugs. `tell` is called after each attempt, with the number of seeds if it found nothing.
+pub fn hunt(
+    entries: &[&Entry],
+    effort: Effort,
+    options: impl Fn(&Entry) -> Options + Sync,
+    stop: &AtomicBool,
+    tell: impl Fn(&Entry, Result<&Catch, u64>) + Sync,
+) -> Finds {
+    let next = AtomicUsize::new(0);
+    let finds: Mutex<Finds> = Mutex::default();
+    let items = entries.len() * effort.catches as usize;
+    std::thread::scope(|scope| {
+        for _ in 0..effort.jobs.clamp(1, items.max(1)) {
+            scope.spawn(|| {
+                loop {
+                    let item = next.fetch_add(1, Ordering::Relaxed);
+                    if item >= items || stop.load(Ordering::Relaxed) {
+                        return;
+                    }
+                    let entry = entries[item / effort.catches as usize];
+                    let attempt = (item % effort.catches as usize) as u64;
+                    let options = options(entry);
+                    let catch = if effort.explores { catch_by_search } else { catch };
+                    let caught = catch(attempt * STRIDE, effort.seeds_max, options, stop);
+                    tell(entry, caught.as_ref().map_err(|missed| missed.seeds));
+                    let smallest = match (&caught, effort.shrink) {
+                        (Ok(catch), Some(budget)) if attempt == 0 => smallest(catch.seed, options, budget),
+                        _ => None,
+                    };
+                    let mut finds = finds.lock().unwrap_or_else(PoisonError::into_inner);
+                    let found = finds.entry(entry.bug.name().to_owned()).or_default();
+                    match caught {
+                        Ok(catch) => found.catches.push(catch),
+                        Err(missed) => {
+                            found.missed_seeds += missed.seeds;
+                            found.missed_cpu_ns += missed.cpu_ns;
+                        }
+                    }
+                    found.smallest = found.smallest.take().or(smallest);
+                }
+            });
+        }
+    });
+    let mut finds = finds.into_inner().unwrap_or_else(PoisonError::into_inner);
+    for found in finds.values_mut() {
+        found.catches.sort_by_key(|catch| catch.seed);
+    }
+    finds
+}
+
+/// An attempt that found nothing.
+struct Missed {
+    seeds: u64,
+    cpu_ns: u64,
+}
+
+/// Runs seeds until one fails.
+fn catch(from: u64, seeds_max: u64, options: Options, stop: &AtomicBool) -> Result<Catch, Missed> {
+    let mut cpu_ns = 0;
+    for seed in from..from + seeds_max {
+        if stop.load(Ordering::Relaxed) {
+            return Err(Missed { seeds: seed - from, cpu_ns });
+        }
+        let outcome = run::run(seed, options);
+        cpu_ns += outcome.cpu_ns;
+        if let Verdict::Fail { checker, .. } = outcome.verdict {
+            return Ok(Catch { seed, seeds: seed - from + 1, cpu_ns, checker });
+        }
+    }
+    Err(Missed { seeds: seeds_max, cpu_ns })
+}
+
+/// Searches until a run fails. The CPU time that the search itself takes counts, too.
+fn catch_by_search(from: u64, runs_max: u64, options: Options, stop: &AtomicBool) -> Result<Catch, Missed> {
+    let (mut search, mut cpu_ns) = (Search::new(from, 1, options), 0);
+    for number in 1..=runs_max {
+        if stop.load(Ordering::Relaxed) {
+            return Err(Missed { seeds: number - 1, cpu_ns });
+        }
+        let began = thread_cpu_ns();
+        let attempt = search.choose();
+        cpu_ns += thread_cpu_ns() - began;
+        let (outcome, sightings) = attempt.run(options);
+        let ended = thread_cpu_ns();
+        search.learn(attempt, outcome.events, sightings);
+        cpu_ns += outcome.cpu_ns + thread_cpu_ns() - ended;
+        if let Verdict::Fail { checker, .. } = outcome.verdict {
+            return Ok(Catch { seed: attempt.seed, seeds: number, cpu_ns, checker });
+        }
+    }
+    Err(Missed { seeds: runs_max, cpu_ns })
+}
+
+fn smallest(seed: u64, options: Options, budget: Duration) -> Option<(String, u64)> {
+    let plan = run::plan(seed, options);
+    let shrunk = shrink::shrink(&plan, options, budget, |_, _| {})?;
+    Some((shrink::in_one_line(&shrunk.plan), shrink::faults(&shrunk.plan)))
+}

@@ -1,0 +1,240 @@
+//! Shrinks a failing plan: fewer faults, clients and members, less time, simpler links and disks, as long as the same
+//! checker fails.
+//!
+//! Removing a fault changes everything after it. So each candidate runs with its own seed and a few others, and one
+//! that fails is kept. The result is run twice more to see whether it is deterministic.
+use crate::{
+    plan::{
+        Plan,
+        origin::Origin,
+        parts::{Part, parts, reduce, without},
+    },
+    run::{self, Choices, Options, Outcome, RecordedRun, Verdict, trials::Trials},
+    world::nemesis::{FinalFault, PermanentFailures},
+};
+use detcd_core::Limits;
+use detcd_runtime_sim::Latency;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub struct Shrunk {
+    pub plan: Plan,
+    /// Its last run, with the recorded choices.
+    pub ran: RecordedRun,
+    /// The number of plans that were run.
+    pub tried: u64,
+    /// Two more runs gave the same digest.
+    pub is_stable: bool,
+}
+
+/// The number of faults in a plan, counting every repetition of a triggered one.
+pub fn faults(plan: &Plan) -> u64 {
+    let permanent_failures =
+        plan.permanent.leaving.len() as u64 + u64::from(plan.permanent.final_fault != FinalFault::None);
+    plan.faults.len() as u64
+        + plan.triggered_faults.iter().map(|triggered| triggered.actions().count() as u64).sum::<u64>()
+        + permanent_failures
+}
+
+pub fn in_one_line(plan: &Plan) -> String {
+    let count = |n: usize, one: &str, many: &str| format!("{n} {}", if n == 1 { one } else { many });
+    let mut parts = vec![
+        count(plan.settings.members, "member", "members"),
+        count(plan.clients as usize - plan.idle_clients.len(), "client", "clients"),
+    ];
+    if !plan.watchers.is_empty() {
+        parts.push(count(plan.watchers.len(), "watcher", "watchers"));
+    }
+    let mut line = parts.join(", ");
+    if plan.origin != Origin::New {
+        line += &format!("; {}", plan.origin);
+    }
+    for fault in &plan.faults {
+        line += &format!("; {fault}");
+    }
+    for triggered in &plan.triggered_faults {
+        line += &format!("; {triggered}");
+    }
+    for step in &plan.membership_changes {
+        line += &format!("; {step}");
+    }
+    if plan.permanent != PermanentFailures::default() {
+        line += &format!("; {}", plan.permanent);
+    }
+    if faults(plan) == 0 {
+        line += "; no fault needed";
+    }
+    line
+}
+
+/// Shrinks a plan for about `budget`. None if it does not fail.
+pub fn shrink(
+    plan: &Plan,
+    options: Options,
+    budget: Duration,
+    progress: impl FnMut(&Plan, u64),
+) -> Option<Shrunk> {
+    let outcome = run::run_plan(plan.clone(), Options { record: true, ..options });
+    let Verdict::Fail { checker, .. } = &outcome.verdict else { return None };
+    let trials = Trials::new(checker, options, Choices::Draw, budget, u64::MAX);
+    let mut hunt = Hunt { trials, best: plan.clone(), progress };
+    hunt.end_at_failure(&outcome);
+    hunt.run();
+    let Hunt { best, trials, .. } = hunt;
+    let tried = trials.runs + 1;
+    let ran = run::run_plan_with(best.clone(), options, Choices::Record);
+    let again = run::run_plan(best.clone(), options);
+    let replayed = ran
+        .choices
+        .clone()
+        .map(|choices| run::run_plan_with(best.clone(), options, Choices::Replay(choices)));
+    let is_stable = again.digest == ran.outcome.digest
+        && replayed.is_some_and(|replayed| {
+            replayed.outcome.digest == ran.outcome.digest && replayed.diverged.is_none()
+        });
+    Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable })
+}
+
+struct Hunt<P> {
+    trials: Trials,
+    best: Plan,
+    progress: P,
+}
+
+impl<P: FnMut(&Plan, u64)> Hunt<P> {
+    fn run(&mut self) {
+        // Without faults, a run is shorter and clearer. Few do without clients.
+        self.trials.use_few_seeds(true);
+        self.fewer(Part::is_fault);
+        self.trials.use_few_seeds(false);
+        loop {
+            let before = self.best.clone();
+            self.fewer_parts();
+            self.stop_earlier();
+            self.fewer_members();
+            self.simpler_world();
+            self.simpler_faults();
+            if self.best == before || self.trials.is_over() {
+                return;
+            }
+        }
+    }
+
+    /// Keeps the candidate if the same checker fails.
+    fn accept(&mut self, candidate: Plan) -> bool {
+        if candidate == self.best || candidate.check().is_err() {
+            return false;
+        }
+        let Some((plan, _)) = self.trials.failing(&candidate) else { return false };
+        self.best = plan;
+        (self.progress)(&self.best, self.trials.runs);
+        true
+    }
+
+    fn edit(&mut self, edit: impl FnOnce(&mut Plan)) -> bool {
+        let mut candidate = self.best.clone();
+        edit(&mut candidate);
+        self.accept(candidate)
+    }
+
+    /// Ends the storm right after the violation. The run is the same up to there.
+    fn end_at_failure(&mut self, outcome: &Outcome) {
+        let Some(recording) = &outcome.recording else { return };
+        let ends = recording.verdict.at + 1_000_000;
+        if ends < self.best.storm_ns {
+            self.edit(|plan| {
+                plan.storm_ns = ends;
+                drop_late_faults(plan);
+            });
+        }
+    }
+
+    fn stop_earlier(&mut self) {
+        while self.best.storm_ns > 300_000_000
+            && self.edit(|plan| {
+                plan.storm_ns = plan.storm_ns * 2 / 3;
+                drop_late_faults(plan);
+            })
+        {}
+    }
+
+    /// Leaves out faults, clients and harsh settings.
+    fn fewer_parts(&mut self) {
+        self.fewer(|_| true);
+        for i in 0..self.best.triggered_faults.len() {
+            for single in self.best.triggered_faults[i].single_steps() {
+                if self.edit(|plan| plan.triggered_faults[i] = single) {
+                    break;
+                }
+            }
+            while self.best.triggered_faults[i].times > 1
+                && self.edit(|plan| plan.triggered_faults[i].times -= 1)
+            {}
+        }
+        self.edit(|plan| {
+            plan.clients -= plan.idle_clients.len() as u32;
+            plan.idle_clients.clear();
+        });
+    }
+
+    /// Leaves out as many as it can of the parts that `is_meant` names.
+    fn fewer(&mut self, is_meant: impl Fn(Part) -> bool) {
+        let base = self.best.clone();
+        let all: Vec<Part> = parts(&base).into_iter().filter(|&part| is_meant(part)).collect();
+        reduce(all.clone(), |rest| {
+            let left_out: Vec<Part> = all.iter().filter(|part| !rest.contains(part)).copied().collect();
+            let seed = self.best.seed;
+            self.accept(Plan { seed, ..without(&base, &left_out) })
+        });
+    }
+
+    fn fewer_members(&mut self) {
+        self.edit(|plan| plan.origin = Origin::New);
+        self.edit(|plan| plan.permanent = PermanentFailures::default());
+        for members in [1, 3] {
+            let fits = |plan: &mut Plan| {
+                plan.settings.members = members;
+                plan.clocks.truncate(plan.settings.slots());
+                plan.permanent.damaged.retain(|&member| member < members);
+                plan.permanent.leaving.retain(|&member| member < members);
+                plan.permanent.liar = plan.permanent.liar.filter(|&member| member < members);
+                plan.faults
+                    .retain(|fault| fault.kind.members().iter().all(|&member| member < plan.clocks.len()));
+            };
+            if members < self.best.settings.members && self.edit(fits) {
+                break;
+            }
+        }
+    }
+
+    fn simpler_world(&mut self) {
+        self.edit(|plan| plan.weather.latency = Latency::new(100, 100, 0, 0));
+        self.edit(|plan| plan.keys = 1);
+        self.edit(|plan| plan.mix = plan.mix.only_puts_and_gets());
+        for limit in Limits::ALL {
+            self.edit(|plan| *(limit.of)(&mut plan.settings.limits) = limit.default);
+        }
+    }
+
+    fn simpler_faults(&mut self) {
+        for i in 0..self.best.triggered_faults.len() {
+            self.edit(|plan| plan.triggered_faults[i].delay_ns = 0);
+            while self.best.triggered_faults[i].skip > 0
+                && self.edit(|plan| plan.triggered_faults[i].skip /= 2)
+            {}
+        }
+        for i in 0..self.best.faults.len() {
+            while self.best.faults[i].lasting_ns > 2_000_000
+                && self.edit(|plan| plan.faults[i].lasting_ns /= 2)
+            {}
+        }
+    }
+}
+
+/// Removes the faults that would begin after the storm.
+fn drop_late_faults(plan: &mut Plan) {
+    let ends = plan.storm_ns;
+    plan.faults.retain(|fault| fault.at_ns < ends);
+    plan.triggered_faults.retain(|triggered| triggered.armed_at_ns < ends);
+    plan.membership_changes.retain(|step| step.at_ns < ends);
+}

@@ -1,0 +1,32 @@
+//! A client that renews its lease after more than a second, when a leader notes how much time is left.
+use super::{Client, Ended};
+use crate::world::workload::Workload;
+use detcd_jepsen_like::history::{Outcome, Request};
+
+pub struct LeaseKeeper {
+    pub client: Client,
+}
+
+impl LeaseKeeper {
+    /// Renews each lease once and lets it expire, so that an early end shows.
+    pub async fn work(mut self, stopped: impl Fn() -> bool) {
+        let handle = self.client.cluster.handle().clone();
+        let mut number = 0;
+        while !stopped() {
+            number += 1;
+            let id = Workload::lease_id(&mut self.client.rng, self.client.number, number);
+            let ttl = 2 + i64::from(self.client.rng.coin());
+            let granted = self.client.perform(Request::LeaseGrant { id, ttl }).await;
+            if !matches!(granted, Ended::Answered(Outcome::Ok(_))) {
+                self.client.member = self.client.rng.index(self.client.cluster.len());
+                handle.nap(20_000_000).await;
+                continue;
+            }
+            // The time is noted every 300 ms, and first when a whole second has passed.
+            let pause_ns = self.client.rng.between(1_200_000_000, 1_300_000_000);
+            handle.nap(pause_ns).await;
+            drop(self.client.keep_alive(id).await);
+            handle.nap(ttl.unsigned_abs() * 1_000_000_000 + 500_000_000).await;
+        }
+    }
+}

@@ -1,0 +1,364 @@
+//! Lock clients, which take turns at a lock or an election.
+//!
+//! With leases, keys and transactions: a client puts a key with a lease under the common prefix, and has its turn once
+//! no older key is left there. Its writes are guarded by the create revision of that key, so they fail after the turn.
+//!
+//! Or with a member's Lock or Election service, which does the same.
+use super::{Client, Ended};
+use crate::{
+    check::checkers::{Granted, Turns},
+    world::workload::Workload,
+};
+use detcd_core::ClientError;
+use detcd_driver::Node;
+use detcd_jepsen_like::history::{
+    Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response, TxnRequest,
+};
+use detcd_proto::{v3electionpb as election, v3lockpb as lock};
+use detcd_runtime_sim::{Sender, Sim, oneshot};
+use serde::{Deserialize, Serialize};
+use std::{
+    fmt,
+    future::{Future, poll_fn},
+    pin::pin,
+    task::Poll,
+};
+
+/// The prefix of the clients' keys.
+pub const PREFIX: &[u8] = b"turn/";
+const PREFIX_END: &[u8] = b"turn0";
+/// The same for the services.
+pub(super) const NAME: &[u8] = b"turn";
+/// A key that only the holder of the lock writes to.
+pub const GUARDED: &[u8] = b"guarded";
+
+/// The work of a client during its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Contest {
+    /// It writes to a shared key.
+    Lock,
+    /// It proclaims a value in its own key.
+    Election,
+}
+
+impl fmt::Display for Contest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Contest::Lock => "a lock",
+            Contest::Election => "an election",
+        })
+    }
+}
+
+pub struct LockClient {
+    pub client: Client,
+    pub contest: Contest,
+    /// Records the turns that services grant; None if the client does not use them.
+    services: Option<Turns>,
+    turns: u64,
+    writes: u64,
+}
+
+struct Place {
+    lease: i64,
+    key: Vec<u8>,
+    created: i64,
+}
+
+impl LockClient {
+    pub fn new(client: Client, contest: Contest, services: Option<Turns>) -> LockClient {
+        LockClient { client, contest, services, turns: 0, writes: 0 }
+    }
+
+    pub async fn work(mut self, stopped: impl Fn() -> bool) {
+        while !stopped() {
+            self.client.member = self.client.rng.index(self.client.cluster.len());
+            let place = match self.services.clone() {
+                Some(turns) => self.ask_for_turn(&turns).await,
+                None => match self.queue().await {
+                    Some(place) if self.wait(&place, &stopped).await => Some(place),
+                    _ => None,
+                },
+            };
+            if let Some(place) = place {
+                self.count("client: turn taken");
+                self.hold(&place).await;
+                self.leave(&place).await;
+            }
+            self.pause(20_000_000).await;
+        }
+    }
+
+    fn count(&self, what: &'static str) {
+        self.client.cluster.handle().enter(|world| world.count(what));
+    }
+
+    async fn pause(&mut self, most_ns: u64) {
+        let nap = self.client.rng.between(1_000_000, most_ns);
+        self.client.cluster.handle().nap(nap).await;
+    }
+
+    async fn ask(&mut self, request: Request) -> Option<Response> {
+        match self.client.perform(request).await {
+            Ended::Answered(Outcome::Ok(response)) => Some(response),
+            Ended::Answered(_) => None,
+            Ended::Unreachable => {
+                self.client.member = self.client.rng.index(self.client.cluster.len());
+                self.pause(20_000_000).await;
+                None
+            }
+        }
+    }
+
+    /// Grants a lease for the next turn.
+    async fn lease(&mut self) -> Option<i64> {
+        self.turns += 1;
+        let id = Workload::lease_id(&mut self.client.rng, self.client.number, self.turns);
+        let ttl = self.client.rng.between(1, 2) as i64;
+        match self.ask(Request::LeaseGrant { id, ttl }).await? {
+            Response::LeaseGrant { id, .. } => Some(id),
+            _ => None,
+        }
+    }
+
+    /// Records a request that a service may make on behalf of this client.
+    fn expect(&self, request: Request) {
+        let fate = Outcome::Unknown("a service was asked for it".into());
+        self.client.recorder.witness(self.client.number, request, fate);
+    }
+
+    /// Asks a service for a turn. Another task may renew the lease meanwhile.
+    async fn ask_for_turn(&mut self, turns: &Turns) -> Option<Place> {
+        let lease = self.lease().await?;
+        let sign = if lease < 0 { "-" } else { "" };
+        let key = [PREFIX, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
+        let value = match self.contest {
+            Contest::Lock => Vec::new(),
+            Contest::Election => format!("candidate-{}-{}", self.client.number, self.turns).into_bytes(),
+        };
+        self.expect(Request::Txn(TxnRequest {
+            compares: vec![Compare::created(key.as_slice(), 0)],
+            success: vec![Request::Put(PutRequest {
+                key: key.clone(),
+                value: value.clone(),
+                lease,
+                ..PutRequest::default()
+            })],
+            failure: Vec::new(),
+        }));
+        // The service deletes the key if the client gives up.
+        self.expect(Request::Delete(DeleteRequest { key: key.clone(), ..DeleteRequest::default() }));
+        let renewals = if self.client.rng.coin() { self.client.rng.between(2, 10) } else { 0 };
+        let mut racer = self.client.another();
+        let handle = self.client.cluster.handle().clone();
+        handle.clone().spawn(async move {
+            for _ in 0..renewals {
+                handle.nap(400_000_000).await;
+                drop(racer.keep_alive(lease).await);
+            }
+        });
+        let timeout_ns = self.client.rng.between(300_000_000, 4_000_000_000);
+        let granted = match self.contest {
+            Contest::Lock => self.ask_service(timeout_ns, move |node| locked(node, lease)).await,
+            Contest::Election => self.ask_service(timeout_ns, move |node| elected(node, lease, value)).await,
+        };
+        let Some(Ok(granted)) = granted else {
+            self.count("client: no turn from a service");
+            return None;
+        };
+        turns.grant(granted);
+        let Some(Response::Range(range)) = self.ask(Request::get(key.clone())).await else { return None };
+        let created = range.kvs.first()?.create_revision;
+        Some(Place { lease, key, created })
+    }
+
+    /// Calls a service, which is cancelled when the client gives up.
+    async fn ask_service<T: Send + 'static, F>(
+        &mut self,
+        timeout_ns: u64,
+        call: impl FnOnce(Node<Sim>) -> F + Send + 'static,
+    ) -> Option<Result<T, ClientError>>
+    where
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let handle = self.client.cluster.handle().clone();
+        let deadline = handle.now() + timeout_ns;
+        let client_settings = self.client.client_settings.clone();
+        let (there, back) = (
+            client_settings.link.draw(&mut self.client.rng),
+            client_settings.link.draw(&mut self.client.rng),
+        );
+        let lost = self.client.rng.permille(client_settings.loss_permille);
+        handle.nap(there).await;
+        let member = self.client.member;
+        let (node, life) = self.client.cluster.node(member).filter(|_| !lost)?;
+        let (done, mut asked) = oneshot();
+        let home = handle.clone();
+        handle.spawn_on(member, "request", async move {
+            let Some(outcome) = unless(call(node), home.nap_until(deadline)).await else { return };
+            home.enter(|world| {
+                if world.is_up(member) && world.life_of(member) == life {
+                    world.after(back, move |_| Sender::send(done, outcome));
+                }
+            });
+        });
+        asked.until(&handle, deadline).await
+    }
+
+    /// Puts the client's key once, and learns its create revision.
+    async fn queue(&mut self) -> Option<Place> {
+        let lease = self.lease().await?;
+        let key = [PREFIX, format!("{}-{}", self.client.number, self.turns).as_bytes()].concat();
+        let value = format!("candidate-{}-{}", self.client.number, self.turns).into_bytes();
+        let request = Request::Txn(TxnRequest {
+            compares: vec![Compare::created(key.as_slice(), 0)],
+            success: vec![Request::Put(PutRequest {
+                key: key.clone(),
+                value,
+                lease,
+                ..PutRequest::default()
+            })],
+            failure: vec![Request::get(key.clone())],
+        });
+        // The transaction can be repeated: it fails if the key is there already.
+        for _ in 0..3 {
+            let Some(Response::Txn(txn)) = self.ask(request.clone()).await else { continue };
+            let created = match txn.responses.first() {
+                Some(Response::Range(range)) => range.kvs.first()?.create_revision,
+                _ => txn.revision,
+            };
+            return Some(Place { lease, key, created });
+        }
+        None
+    }
+
+    /// Waits until no older key is left. False if the own key is gone.
+    async fn wait(&mut self, place: &Place, stopped: &impl Fn() -> bool) -> bool {
+        let everybody =
+            RangeRequest { key: PREFIX.to_vec(), range_end: PREFIX_END.to_vec(), ..RangeRequest::default() };
+        while !stopped() {
+            if let Some(Response::Range(range)) = self.ask(Request::Range(everybody.clone())).await {
+                match first(&range) {
+                    _ if range.kvs.iter().all(|kv| kv.create_revision != place.created) => return false,
+                    Some(first) if first == place.created => return true,
+                    _ => {}
+                }
+            }
+            drop(self.client.keep_alive(place.lease).await);
+            self.pause(100_000_000).await;
+        }
+        false
+    }
+
+    /// Writes as if the turn lasted for ever, and may forget to renew the lease.
+    async fn hold(&mut self, place: &Place) {
+        let renews = self.client.rng.permille(700);
+        for _ in 0..self.client.rng.between(1, 12) {
+            self.writes += 1;
+            let value = format!("{}-{}-{}", place.created, self.client.number, self.writes).into_bytes();
+            let put = match self.contest {
+                Contest::Lock => PutRequest { key: GUARDED.to_vec(), value, ..PutRequest::default() },
+                Contest::Election => {
+                    PutRequest { key: place.key.clone(), value, lease: place.lease, ..PutRequest::default() }
+                }
+            };
+            match self.write(place, put).await {
+                Some(false) => {
+                    self.count("client: turn was over");
+                    return;
+                }
+                Some(true) => self.count("client: guarded write"),
+                None => {}
+            }
+            if renews {
+                drop(self.client.keep_alive(place.lease).await);
+            }
+            self.pause(300_000_000).await;
+        }
+    }
+
+    /// Writes if the turn is not over, and returns whether that was so. The winner of a service's election may proclaim
+    /// instead.
+    async fn write(&mut self, place: &Place, put: PutRequest) -> Option<bool> {
+        let value = put.value.clone();
+        let request = Request::Txn(TxnRequest {
+            compares: vec![Compare::created(place.key.as_slice(), place.created)],
+            success: vec![Request::Put(put)],
+            failure: Vec::new(),
+        });
+        let proclaims =
+            self.contest == Contest::Election && self.services.is_some() && self.client.rng.coin();
+        if !proclaims {
+            let Some(Response::Txn(txn)) = self.ask(request).await else { return None };
+            return Some(txn.succeeded);
+        }
+        self.expect(request);
+        let (key, rev, lease) = (place.key.clone().into(), place.created, place.lease);
+        let leader = Some(election::LeaderKey { name: NAME.into(), key, rev, lease });
+        let request = election::ProclaimRequest { leader, value: value.into() };
+        let call = move |node: Node<Sim>| async move { node.proclaim(request).await };
+        match self.ask_service(1_000_000_000, call).await? {
+            Ok(_) => Some(true),
+            Err(ClientError::ElectionNotLeader) => Some(false),
+            Err(_) => None,
+        }
+    }
+
+    /// Releases the turn, or lets the lease expire.
+    async fn leave(&mut self, place: &Place) {
+        let delete = Request::Delete(DeleteRequest { key: place.key.clone(), ..DeleteRequest::default() });
+        let request = match self.client.rng.weighted(&[4, 3, 3]) {
+            0 if self.services.is_some() => {
+                self.expect(delete);
+                let (key, rev, contest) = (place.key.clone(), place.created, self.contest);
+                drop(self.ask_service(1_000_000_000, move |node| gave_back(node, contest, key, rev)).await);
+                return;
+            }
+            0 => delete,
+            1 => Request::LeaseRevoke { id: place.lease },
+            _ => return,
+        };
+        self.ask(request).await;
+    }
+}
+
+async fn locked(node: Node<Sim>, lease: i64) -> Result<Granted, ClientError> {
+    let answer = node.lock(lock::LockRequest { name: NAME.into(), lease }).await?;
+    let revision = answer.header.map_or(0, |header| header.revision);
+    Ok(Granted { key: answer.key.to_vec(), from: revision, to: revision })
+}
+
+async fn elected(node: Node<Sim>, lease: i64, value: Vec<u8>) -> Result<Granted, ClientError> {
+    let request = election::CampaignRequest { name: NAME.into(), lease, value: value.into() };
+    let answer = node.campaign(request).await?;
+    // The response's header has the revision of the campaign's beginning.
+    let leader = answer.leader.unwrap_or_default();
+    Ok(Granted { key: leader.key.to_vec(), from: leader.rev, to: node.latest().view.keyspace.revision() })
+}
+
+async fn gave_back(node: Node<Sim>, contest: Contest, key: Vec<u8>, rev: i64) -> Result<(), ClientError> {
+    let key = key.into();
+    match contest {
+        Contest::Lock => node.unlock(lock::UnlockRequest { key }).await.map(drop),
+        Contest::Election => {
+            let leader = Some(election::LeaderKey { key, rev, ..Default::default() });
+            node.resign(election::ResignRequest { leader }).await.map(drop)
+        }
+    }
+}
+
+/// Returns the result of `work`, or None if `end` comes first.
+pub(super) async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
+    let (mut work, mut end) = (pin!(work), pin!(end));
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending => end.as_mut().poll(cx).map(|()| None),
+    })
+    .await
+}
+
+/// The create revision of the oldest key.
+fn first(range: &RangeResponse) -> Option<i64> {
+    range.kvs.iter().map(|kv| kv.create_revision).min()
+}

@@ -1,0 +1,462 @@
+//! A watching client. When its stream breaks, it goes on at another member from the next revision.
+mod lane;
+
+use self::lane::{Lane, Taken};
+use super::texts;
+use crate::{
+    check::checkers::{Watched, queues},
+    check::probes,
+    world::cluster::Cluster,
+    world::flag::Flag,
+    world::workload,
+};
+use detcd_core::ClientError;
+use detcd_proto::etcdserverpb::{
+    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    watch_create_request::FilterType, watch_request::RequestUnion,
+};
+use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::VecDeque,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    #[default]
+    Now,
+    /// This many revisions before the current one, but not before the first. They may be compacted.
+    Past(i64),
+    /// This many revisions after the current one.
+    Future(i64),
+}
+
+/// The request of a watcher, and how it reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchOptions {
+    pub key: Vec<u8>,
+    pub range_end: Vec<u8>,
+    pub no_puts: bool,
+    pub no_deletes: bool,
+    pub prev_kv: bool,
+    #[serde(default)]
+    pub reading: Reading,
+    pub start: Start,
+    /// The time at which it begins.
+    pub after_ns: u64,
+    pub fragment: bool,
+    pub progress_notify: bool,
+    /// Shares the stream of the watcher before it.
+    pub joins: bool,
+    /// Is cancelled now and then, and created again on the same stream.
+    #[serde(default)]
+    pub recreates: bool,
+}
+
+/// How a watcher reads replies. A slow reader fills its stream; the member must neither block nor lose events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reading {
+    #[default]
+    AtOnce,
+    /// The time between two replies.
+    Slowly(u64),
+    /// Pauses after every so many replies.
+    InGulps { replies: u64, pause_ns: u64 },
+}
+
+impl Reading {
+    fn draw(rng: &mut Rng) -> Reading {
+        match rng.weighted(&[60, 20, 20]) {
+            0 => Reading::AtOnce,
+            1 => Reading::Slowly(rng.between(1, 60) * 1_000_000),
+            _ => Reading::InGulps {
+                replies: rng.between(1, 30),
+                pause_ns: rng.between(100, 2_000) * 1_000_000,
+            },
+        }
+    }
+
+    /// The pause before the n-th reply, from 1.
+    fn pause_ns(self, n: u64) -> u64 {
+        match self {
+            Reading::AtOnce => 0,
+            Reading::Slowly(ns) => ns,
+            Reading::InGulps { replies, pause_ns } => {
+                if n.is_multiple_of(replies.max(1)) {
+                    pause_ns
+                } else {
+                    0
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Display for Reading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Reading::AtOnce => f.write_str("reads at once"),
+            Reading::Slowly(ns) => write!(f, "reads a reply every {} ms", ns / 1_000_000),
+            Reading::InGulps { replies, pause_ns } => {
+                write!(f, "rests for {} ms after every {replies} replies", pause_ns / 1_000_000)
+            }
+        }
+    }
+}
+
+impl WatchOptions {
+    pub fn draw(rng: &mut Rng, storm_ns: u64) -> WatchOptions {
+        let narrow = rng.permille(200);
+        WatchOptions {
+            key: if narrow { b"k0".to_vec() } else { b"k".to_vec() },
+            range_end: if narrow { Vec::new() } else { b"l".to_vec() },
+            no_puts: rng.permille(100),
+            no_deletes: rng.permille(100),
+            prev_kv: rng.coin(),
+            reading: Reading::draw(rng),
+            start: match rng.weighted(&[5, 3, 2]) {
+                0 => Start::Now,
+                1 => Start::Past(*rng.pick(&[1, 10, 100, i64::MAX])),
+                _ => Start::Future(rng.between(1, 50) as i64),
+            },
+            after_ns: if rng.coin() { rng.below(storm_ns) } else { 0 },
+            fragment: rng.coin(),
+            progress_notify: rng.coin(),
+            joins: rng.permille(300),
+            recreates: false,
+        }
+    }
+
+    /// Draws an interval of the workload's keys, and whether the watch shares a stream and is created again.
+    pub fn vary(&mut self, rng: &mut Rng, keys: u64) {
+        match rng.weighted(&[3, 6, 1]) {
+            0 => {}
+            1 => (self.key, self.range_end) = workload::interval(rng, keys),
+            _ => (self.key, self.range_end) = (Vec::new(), vec![0]),
+        }
+        self.joins |= rng.permille(250);
+        self.recreates = rng.permille(350);
+    }
+
+    /// Whether the watcher expects such an event.
+    pub fn wants(&self, key: &[u8], is_delete: bool) -> bool {
+        let inside = match &self.range_end[..] {
+            [] => key == self.key,
+            [0] => key >= &self.key[..],
+            end => key >= &self.key[..] && key < end,
+        };
+        inside && !(if is_delete { self.no_deletes } else { self.no_puts })
+    }
+
+    /// Every request about the watch, for the table of fields.
+    #[cfg(test)]
+    pub(crate) fn requests(&self, watch_id: i64, start_revision: i64) -> [WatchRequest; 3] {
+        [self.create(watch_id, start_revision), cancel(watch_id), progress()]
+    }
+
+    fn create(&self, watch_id: i64, start_revision: i64) -> WatchRequest {
+        let mut filters = Vec::new();
+        if self.no_puts {
+            filters.push(FilterType::Noput.into());
+        }
+        if self.no_deletes {
+            filters.push(FilterType::Nodelete.into());
+        }
+        request(RequestUnion::CreateRequest(WatchCreateRequest {
+            key: self.key.clone().into(),
+            range_end: self.range_end.clone().into(),
+            start_revision,
+            filters,
+            prev_kv: self.prev_kv,
+            fragment: self.fragment,
+            progress_notify: self.progress_notify,
+            watch_id,
+        }))
+    }
+}
+
+fn request(union: RequestUnion) -> WatchRequest {
+    WatchRequest { request_union: Some(union) }
+}
+
+fn cancel(watch_id: i64) -> WatchRequest {
+    request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }))
+}
+
+fn progress() -> WatchRequest {
+    request(RequestUnion::ProgressRequest(WatchProgressRequest {}))
+}
+
+impl fmt::Display for WatchOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.key.escape_ascii())?;
+        if !self.range_end.is_empty() {
+            write!(f, " up to {}", self.range_end.escape_ascii())?;
+        }
+        match self.start {
+            Start::Now => {}
+            Start::Past(i64::MAX) => write!(f, ", from the first revision on")?,
+            Start::Past(back) => write!(f, ", from {back} revisions back")?,
+            Start::Future(ahead) => write!(f, ", from {ahead} revisions ahead")?,
+        }
+        if self.after_ns > 0 {
+            write!(f, ", begun after {} ms", self.after_ns / 1_000_000)?;
+        }
+        for (set, text) in [
+            (self.no_puts, "without puts"),
+            (self.no_deletes, "without deletes"),
+            (self.prev_kv, "with the previous pair"),
+            (self.fragment, "in pieces"),
+            (self.progress_notify, "with notices of progress"),
+            (self.joins, "on the stream before"),
+            (self.recreates, "created again now and then"),
+        ] {
+            if set {
+                write!(f, ", {text}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The client's end of a stream: replies in the order in which they were sent.
+type Line = Arc<Mutex<VecDeque<WatchResponse>>>;
+
+const REST_PIECE_NS: u64 = 50_000_000;
+
+/// A client with one stream at a time, and the watchers on it.
+pub struct Watcher {
+    /// The number of the first watcher; the others follow.
+    pub number: usize,
+    pub cluster: Cluster,
+    pub rng: Rng,
+    pub watched: Vec<Watched>,
+}
+
+impl Watcher {
+    pub async fn work(mut self, stopped: impl Fn() -> bool) {
+        let after = self.watched.iter().map(|watched| watched.wish().after_ns).max().unwrap_or(0);
+        self.cluster.handle().nap(after).await;
+        // Set once a member had no room for the requests of a stream: later streams begin slowly.
+        let crowded = Flag::default();
+        while !stopped() {
+            let member = self.rng.index(self.cluster.len());
+            if self.cluster.living().contains(&member) {
+                self.stream(member, &stopped, &crowded).await;
+            }
+            let pause = self.rng.between(1_000_000, 60_000_000);
+            self.cluster.handle().nap(pause).await;
+        }
+    }
+
+    /// Reads one stream until it breaks or the client leaves it.
+    async fn stream(&mut self, member: Slot, stopped: &impl Fn() -> bool, crowded: &Flag) {
+        let handle = self.cluster.handle().clone();
+        let Some((node, life)) = self.cluster.node(member) else { return };
+        let Ok((requests, mut replies)) = node.watch(false) else { return };
+        let keyspace = node.latest().view.keyspace.clone();
+        drop(node);
+        let line = Line::default();
+        let (ended, mut end) = oneshot();
+        let mut creates = Vec::new();
+        let mut lanes: Vec<Lane> = (1..).map(Lane::new).take(self.watched.len()).collect();
+        for (id, watched) in (1..).zip(&self.watched) {
+            let start =
+                watched.opened(handle.now(), member, keyspace.revision(), keyspace.compact_revision());
+            self.note(format_args!("watch m{} from {start}", member + 1));
+            creates.push(watched.wish().create(id, start));
+        }
+        let asks_progress = self.rng.permille(300);
+        let (sent, home) = (line.clone(), handle.clone());
+        let way = Latency::new(50, 300, 10, 10_000);
+        let mut rng = Rng::split(self.rng.u64(), detcd_runtime_sim::Concern::Links, 1);
+        // Requests have a task of their own, since sending may block until replies are read. If a member has no room for
+        // one, that ends the stream, as in gRPC.
+        let asking = handle.clone();
+        let rejected = Flag::default();
+        let (is_rejected, rejects_later) = (rejected.reader(), rejected.clone());
+        let begins_slowly = crowded.is_set();
+        let requests = Arc::new(requests);
+        let (later_requests, kept_requests) = (Arc::downgrade(&requests), requests.clone());
+        let pause = self.rng.between(5_000_000, 100_000_000);
+        // The first progress request may come together with the watches, while they catch up.
+        let mut rest = if self.rng.coin() { 0 } else { pause };
+        handle.spawn_on(member, "watch-ask", async move {
+            let mut sent = Ok(());
+            for create in creates {
+                sent = sent.and(requests.send(create).await);
+                if begins_slowly {
+                    asking.nap(100_000).await;
+                }
+            }
+            while sent.is_ok() && asks_progress {
+                asking.nap(rest).await;
+                rest = pause;
+                sent = requests.send(progress()).await;
+            }
+            if sent == Err(ClientError::TooManyRequests) {
+                rejected.set(true);
+            }
+        });
+        let (number, watches) = (self.number, self.watched.len());
+        let reading = self.watched.first().map_or(Reading::AtOnce, |watched| watched.wish().reading);
+        let started = handle.spawn_on(member, "watch", async move {
+            let _kept_requests = kept_requests;
+            let (mut last_arrival, mut taken) = (0, 0);
+            while let Ok(reply) = replies.next().await {
+                taken += 1;
+                let mut rest = reading.pause_ns(taken);
+                // In short naps: slow readers speed up once everything has healed.
+                while rest > 0 && !home.enter(|world| world.is_calm) {
+                    let piece = rest.min(REST_PIECE_NS);
+                    home.nap(piece).await;
+                    rest -= piece;
+                    if rest == 0 {
+                        home.enter(|world| world.count("client: slow reader"));
+                    }
+                }
+                let waiting = replies.waiting();
+                let line = sent.clone();
+                home.enter(|world| {
+                    if let Some(text) = queues::stream_fault(waiting, watches) {
+                        world.report_violation("bounded-queues", format!("watcher {number}: {text}"));
+                    }
+                    let arrival = (world.now() + way.draw(&mut rng)).max(last_arrival + 1);
+                    last_arrival = arrival;
+                    world.after(arrival - world.now(), move |_| {
+                        line.lock().unwrap_or_else(PoisonError::into_inner).push_back(reply);
+                    });
+                });
+            }
+            Sender::send(ended, ());
+        });
+        if !started {
+            return;
+        }
+        let patience = self.rng.between(20_000_000, 3_000_000_000);
+        let give_up_at = handle.now() + patience;
+        let recreates = self.watched.iter().any(|watched| watched.wish().recreates);
+        let mut cancel_at = handle.now();
+        let ask = |request: WatchRequest| {
+            let Some(requests) = later_requests.upgrade() else { return };
+            let rejected = rejects_later.clone();
+            handle.spawn_on(member, "watch-change", async move {
+                if requests.send(request).await == Err(ClientError::TooManyRequests) {
+                    rejected.set(true);
+                }
+            });
+        };
+        loop {
+            let broken = end.until(&handle, handle.now() + 15_000_000).await.is_some();
+            loop {
+                let reply = line.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                let Some(reply) = reply else { break };
+                self.note(format_args!("< {}", ShortReply(&reply)));
+                for (at, (lane, watched)) in lanes.iter_mut().zip(&self.watched).enumerate() {
+                    let number = self.number + at;
+                    match lane.take(&reply) {
+                        Taken::ForOthers => continue,
+                        Taken::Heard => {}
+                        Taken::Cancelled => {
+                            let Some(update) = self.cluster.update(member) else { return };
+                            let keyspace = &update.view.keyspace;
+                            let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
+                            let start = watched.opened(handle.now(), member, revision, compacted);
+                            lane.create_again(&mut self.rng, 100);
+                            self.note(format_args!("watch {} again from {start}", lane.id));
+                            ask(watched.wish().create(lane.id, start));
+                            handle.enter(|world| world.count("seen: a watch begins again on its stream"));
+                            continue;
+                        }
+                        Taken::Wrong => {
+                            let text = format!("watcher {number}: a reply for a watch that does not exist");
+                            return handle.enter(|world| world.report_violation("watch", text));
+                        }
+                    }
+                    watched.arrived(handle.now(), &reply);
+                    handle.enter(|world| probes::reply_heard(&reply, world));
+                    if let Some(what) = worth_counting(&reply) {
+                        handle.enter(|world| world.count(what));
+                    }
+                    match watched.hear(&reply) {
+                        Ok(true) => {}
+                        // A cancelled watcher needs a new stream.
+                        Ok(false) => return,
+                        Err(text) => {
+                            handle.enter(|world| {
+                                world.report_violation("watch", format!("watcher {number}: {text}"))
+                            });
+                            return;
+                        }
+                    }
+                }
+            }
+            if recreates && handle.now() >= cancel_at && !handle.enter(|world| world.is_calm) {
+                let at = self.rng.index(lanes.len());
+                if lanes[at].is_watching() && self.watched[at].wish().recreates {
+                    lanes[at].cancel();
+                    self.note(format_args!("cancel watch {}", lanes[at].id));
+                    ask(cancel(lanes[at].id));
+                }
+                cancel_at = handle.now() + self.rng.between(5_000_000, 500_000_000);
+            }
+            let dead = handle.enter(|world| {
+                !world.is_up(member) || world.life_of(member) != life || world.is_excluded(member)
+            });
+            if is_rejected() {
+                crowded.set(true);
+            }
+            let now = handle.now();
+            let gives_up = || now >= give_up_at && !handle.enter(|world| world.is_calm);
+            if broken || dead || is_rejected() || stopped() || gives_up() {
+                return;
+            }
+        }
+    }
+
+    fn note(&self, line: std::fmt::Arguments<'_>) {
+        let text = texts::line(line);
+        let client = self.number;
+        self.cluster.handle().enter(|world| world.record(&Event::Client { client, line: &text }));
+    }
+}
+
+/// The counter for replies that are worth counting.
+fn worth_counting(reply: &WatchResponse) -> Option<&'static str> {
+    if reply.canceled && reply.compact_revision > 0 {
+        Some("client: watch cancelled as compacted")
+    } else if reply.fragment {
+        Some("client: watch reply in pieces")
+    } else if reply.events.is_empty() && !reply.created && !reply.canceled {
+        Some("client: watch progress heard")
+    } else {
+        None
+    }
+}
+
+struct ShortReply<'a>(&'a WatchResponse);
+
+impl fmt::Display for ShortReply<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reply = self.0;
+        let revision = reply.header.as_ref().map_or(0, |header| header.revision);
+        let word = match (reply.created, reply.canceled) {
+            (true, _) => "created",
+            (_, true) => "cancelled",
+            _ => "events",
+        };
+        write!(
+            f,
+            "{word} watch={} revision={revision} compacted={}",
+            reply.watch_id, reply.compact_revision
+        )?;
+        for event in &reply.events {
+            let at = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            f.write_str(if event.r#type == 0 { " +" } else { " -" })?;
+            fmt::Display::fmt(&at, f)?;
+        }
+        Ok(())
+    }
+}

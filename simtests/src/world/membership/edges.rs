@@ -1,0 +1,167 @@
+//! Membership changes at the limits: too many, too early or all at once, and the loss of all members but one.
+use super::{MembershipChange, Operator, Step, pick};
+use crate::{
+    check::checkers::{Acknowledged, Listed},
+    world::client::Client,
+};
+use detcd_core::{ClientError, MemberId};
+use detcd_driver::Node;
+use detcd_proto::etcdserverpb as pb;
+use detcd_runtime_sim::{Rng, Sim};
+use std::sync::{Arc, Mutex, PoisonError};
+
+pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
+    let mut steps = vec![MembershipChange::Add { learner: rng.coin() }];
+    for _ in 0..rng.between(1, 7) {
+        steps.push(match rng.weighted(&[3, 3, 3, 1, 2, 2, 1, 1, 3, 2, 2, 1, 2]) {
+            0 => MembershipChange::Add { learner: false },
+            1 => MembershipChange::Add { learner: true },
+            2 => MembershipChange::Promote,
+            3 => MembershipChange::PromoteUnstarted,
+            4 => MembershipChange::Remove { leader: rng.coin() },
+            5 => MembershipChange::Replace { leader: rng.coin() },
+            6 => MembershipChange::Rejoin,
+            7 => MembershipChange::Zombie,
+            8 => MembershipChange::TooManyLearners,
+            9 => MembershipChange::SameUrls,
+            10 => MembershipChange::RemoveAll,
+            11 => MembershipChange::RemoveDead,
+            _ => MembershipChange::LoseOthers,
+        });
+    }
+    if steps.contains(&MembershipChange::LoseOthers) {
+        steps.push(MembershipChange::Add { learner: rng.coin() });
+        steps.push(MembershipChange::Add { learner: rng.coin() });
+    }
+    let mut times: Vec<u64> = steps.iter().map(|_| rng.below(storm_ns)).collect();
+    times.sort_unstable();
+    let step = |(at_ns, membership_change)| Step { at_ns, membership_change, choice: rng.u64() };
+    times.into_iter().zip(steps).map(step).collect()
+}
+
+/// One of several requests that are sent at the same time.
+#[derive(Clone, Debug)]
+enum Command {
+    Add { url: String, is_learner: bool },
+    Promote(MemberId),
+    Remove(MemberId),
+}
+
+impl Command {
+    async fn send(self, node: Node<Sim>) -> Result<Acknowledged, ClientError> {
+        match self {
+            Command::Add { url, is_learner } => {
+                let request = pb::MemberAddRequest { peer_urls: vec![url], is_learner };
+                let added = node.member_add(request).await?;
+                Ok(Acknowledged::Added(MemberId(added.member.map_or(0, |member| member.id))))
+            }
+            Command::Promote(id) => {
+                node.member_promote(pb::MemberPromoteRequest { id: id.0 }).await?;
+                Ok(Acknowledged::Promoted(id))
+            }
+            Command::Remove(id) => {
+                node.member_remove(pb::MemberRemoveRequest { id: id.0 }).await?;
+                Ok(Acknowledged::Removed(id))
+            }
+        }
+    }
+}
+
+/// How long a follower may lag in applying a change. Until then it answers by the old state.
+const BEHIND_NS: u64 = 20_000_000;
+
+/// Requests beyond the learner limit. Most fail because another change is in flight; one may reach a follower that
+/// lags.
+const HASTE: u64 = 30;
+
+/// How often the operator checks whether the last member has recovered.
+const LOOKS: u64 = 400;
+
+impl Operator {
+    /// Sends all commands within `spread_ns` to random members, and returns those that succeeded.
+    async fn send_all(&mut self, commands: Vec<Command>, spread_ns: u64) -> Vec<Acknowledged> {
+        let cluster = self.cluster();
+        let (answers, sent) = (Arc::<Mutex<Vec<Option<Acknowledged>>>>::default(), commands.len());
+        for command in commands {
+            self.switch_member();
+            let mut sender: Client = self.client.another();
+            let (answers, roster) = (answers.clone(), cluster.roster().clone());
+            let (handle, delay_ns) = (cluster.handle().clone(), self.client.rng.below(spread_ns));
+            cluster.handle().spawn(async move {
+                handle.nap(delay_ns).await;
+                let answer = sender.ask(async move |node: Node<Sim>| command.send(node).await).await;
+                let done = answer.and_then(Result::ok);
+                if let Some(done) = done {
+                    roster.acknowledge(done);
+                }
+                answers.lock().unwrap_or_else(PoisonError::into_inner).push(done);
+            });
+        }
+        loop {
+            let answers = answers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            if answers.len() == sent {
+                return answers.into_iter().flatten().collect();
+            }
+            cluster.handle().nap(5_000_000).await;
+        }
+    }
+
+    /// Adds more learners than allowed at once. None is ever started, so none may be promoted.
+    pub(super) async fn add_too_many(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
+        let most = self.cluster().settings().learners_max as u64;
+        let url = |number: u64| format!("http://x{}-{number}:2380", choice % 1_000);
+        let urls: Vec<String> = (0..most + HASTE).map(url).collect();
+        let adds = urls.iter().map(|url| Command::Add { url: url.clone(), is_learner: true }).collect();
+        let added = self.send_all(adds, 3 * BEHIND_NS).await;
+        let promotions = added.iter().filter_map(|done| match done {
+            Acknowledged::Added(id) => Some(Command::Promote(*id)),
+            Acknowledged::Promoted(_) | Acknowledged::Removed(_) => None,
+        });
+        let promoted = self.send_all(promotions.collect(), 0).await;
+        if let Some(done) = promoted.first() {
+            let text = format!("{done:?}, and it was never started");
+            self.cluster().handle().enter(|world| world.report_violation("readiness", text));
+        }
+        for url in urls {
+            for member in self.listed(|member| member.peer_urls.contains(&url)) {
+                self.remove(member, stopped).await?;
+            }
+        }
+        Some(())
+    }
+
+    pub(super) async fn add_at_same_urls(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
+        let cluster = self.cluster();
+        let slot = pick(&cluster.free_slots(), choice)?;
+        let add = Command::Add { url: cluster.url(slot), is_learner: choice.is_multiple_of(2) };
+        let added = self.send_all(vec![add; 2 + (choice % 3) as usize], BEHIND_NS).await;
+        if added.len() > 1 {
+            let text = format!("{} was added more than once: {added:?}", cluster.url(slot));
+            cluster.handle().enter(|world| world.report_violation("membership", text));
+        }
+        self.add(slot, choice.is_multiple_of(2), choice, stopped).await
+    }
+
+    /// Removes every voter at once. Some member must be left that can lead.
+    pub(super) async fn remove_all(&mut self) -> Option<()> {
+        let voters = self.listed(|member| !member.is_learner);
+        if !voters.iter().all(|member| self.cluster().is_settled(member)) {
+            return None;
+        }
+        let removals = voters.iter().map(|Listed { id, .. }| Command::Remove(*id)).collect();
+        self.send_all(removals, BEHIND_NS).await;
+        Some(())
+    }
+
+    pub(super) async fn lose_others(&mut self) -> Option<()> {
+        let cluster = self.cluster();
+        let survivor = cluster.lose_all_but_one()?;
+        for _ in 0..LOOKS {
+            if cluster.has_gone_on(survivor) {
+                return Some(());
+            }
+            cluster.handle().nap(20_000_000).await;
+        }
+        None
+    }
+}

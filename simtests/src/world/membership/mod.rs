@@ -1,0 +1,455 @@
+//! Membership changes during the storm: the planned steps, and the operator who carries them out.
+mod edges;
+
+pub use edges::draw as draw_at_the_edges;
+
+use crate::{
+    check::checkers::{Acknowledged, Listed},
+    world::client::Client,
+    world::cluster::Cluster,
+    world::flag::Flag,
+};
+use detcd_core::{ClientError, MemberId};
+use detcd_driver::Node;
+use detcd_proto::etcdserverpb as pb;
+use detcd_runtime_sim::{Event, Happening, Rng, Sim, Slot};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A kind of change. The members are picked when its time has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MembershipChange {
+    /// A free machine joins.
+    Add {
+        learner: bool,
+    },
+    Promote,
+    /// A machine joins as a learner and is started only after its promotion, which must be rejected.
+    PromoteUnstarted,
+    Remove {
+        leader: bool,
+    },
+    /// A member is removed while it is down.
+    RemoveDead,
+    /// A member gets another peer URL.
+    Update,
+    Replace {
+        leader: bool,
+    },
+    /// A member is removed, and its machine joins again with an empty disk.
+    Rejoin,
+    /// A member is added with a peer URL that exists, which must be rejected.
+    AddTaken,
+    /// A removed member is started again with its old disk.
+    Zombie,
+    /// More learners than allowed are added at once, and promoted at once.
+    TooManyLearners,
+    SameUrls,
+    /// Every voter is removed at once.
+    RemoveAll,
+    /// All machines but one are lost, and a new cluster is forced from that one.
+    LoseOthers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    pub at_ns: u64,
+    #[serde(rename = "reform")]
+    pub membership_change: MembershipChange,
+    /// Picks among the possible members and machines.
+    #[serde(rename = "lot")]
+    pub choice: u64,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let leader = |leader: bool| if leader { "the leader" } else { "a member" };
+        write!(f, "at {} ms: ", self.at_ns / 1_000_000)?;
+        match self.membership_change {
+            MembershipChange::Add { learner } => {
+                write!(f, "add a {}", if learner { "learner" } else { "voter" })
+            }
+            MembershipChange::Promote => f.write_str("promote a learner"),
+            MembershipChange::PromoteUnstarted => {
+                f.write_str("try to promote a learner that was never started")
+            }
+            MembershipChange::Remove { leader: l } => write!(f, "remove {}", leader(l)),
+            MembershipChange::RemoveDead => f.write_str("remove a member that is down"),
+            MembershipChange::Update => f.write_str("give a member one more URL"),
+            MembershipChange::Replace { leader: l } => write!(f, "replace {}", leader(l)),
+            MembershipChange::Rejoin => {
+                f.write_str("remove a member, and let its machine join with an empty disk")
+            }
+            MembershipChange::AddTaken => f.write_str("add somebody at an address that is taken"),
+            MembershipChange::Zombie => f.write_str("start somebody who was removed"),
+            MembershipChange::TooManyLearners => {
+                f.write_str("add more learners than there may be, and promote them")
+            }
+            MembershipChange::SameUrls => f.write_str("add a machine several times at once"),
+            MembershipChange::RemoveAll => f.write_str("ask for the removal of all voters at once"),
+            MembershipChange::LoseOthers => {
+                f.write_str("lose all machines but one, and go on with that one alone")
+            }
+        }
+    }
+}
+
+pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
+    let mut steps: Vec<Step> = (0..rng.between(2, 10))
+        .map(|_| {
+            let membership_change = match rng.weighted(&[3, 4, 3, 2, 3, 3, 2, 3, 3, 4, 3, 2, 3]) {
+                0 => MembershipChange::Add { learner: false },
+                1 => MembershipChange::Add { learner: true },
+                2 => MembershipChange::Promote,
+                3 => MembershipChange::PromoteUnstarted,
+                4 => MembershipChange::Remove { leader: true },
+                5 => MembershipChange::Remove { leader: false },
+                6 => MembershipChange::RemoveDead,
+                7 => MembershipChange::Update,
+                8 => MembershipChange::Replace { leader: false },
+                9 => MembershipChange::Replace { leader: true },
+                10 => MembershipChange::Rejoin,
+                11 => MembershipChange::AddTaken,
+                _ => MembershipChange::Zombie,
+            };
+            Step { at_ns: rng.below(storm_ns), membership_change, choice: rng.u64() }
+        })
+        .collect();
+    steps.sort_by_key(|step| step.at_ns);
+    steps
+}
+
+/// Carries out the steps in order.
+pub struct Operator {
+    pub client: Client,
+    /// Set while the outcome of a change is not known.
+    pub unsure: Flag,
+}
+
+/// Attempts for each request.
+const TRIES: u64 = 12;
+
+impl Operator {
+    pub async fn work(mut self, steps: Vec<Step>, stopped: impl Fn() -> bool) {
+        for step in steps {
+            self.nap_until(step.at_ns).await;
+            if stopped() {
+                return;
+            }
+            let line = format!("the operator: {step}");
+            self.cluster().handle().enter(|world| world.record(&Event::Harness { line: &line }));
+            self.unsure.set(true);
+            if self.carry_out(step, &stopped).await.is_some() {
+                self.unsure.set(false);
+                self.cluster().handle().enter(|world| world.count(counted(step.membership_change)));
+            }
+        }
+    }
+
+    fn cluster(&self) -> Cluster {
+        self.client.cluster.clone()
+    }
+
+    async fn nap_until(&self, at: u64) {
+        self.client.cluster.handle().nap_until(at).await;
+    }
+
+    /// None if the change failed or its outcome is unknown.
+    async fn carry_out(&mut self, step: Step, stopped: &impl Fn() -> bool) -> Option<()> {
+        let cluster = self.cluster();
+        let choice = step.choice;
+        match step.membership_change {
+            MembershipChange::Add { learner } => {
+                let slot = pick(&cluster.free_slots(), choice)?;
+                self.add(slot, learner, choice, stopped).await
+            }
+            MembershipChange::Promote => {
+                let learner = pick(&self.listed(|member| member.is_learner), choice)?;
+                self.promote(learner.id, stopped).await
+            }
+            MembershipChange::PromoteUnstarted => {
+                let slot = pick(&cluster.free_slots(), choice)?;
+                let id = self.join(slot, true, stopped).await?;
+                if let Some(Ok(_)) = self.try_promote(id).await
+                    && cluster.handle().enter(|world| world.id_of(slot) != id)
+                {
+                    cluster.handle().enter(|world| {
+                        world.report_violation("readiness", format!("{id} was promoted and never started"));
+                    });
+                }
+                cluster.settle(slot, id);
+                Some(())
+            }
+            MembershipChange::Remove { leader } => {
+                let victim = self.victim(leader, choice)?;
+                self.remove(victim, stopped).await
+            }
+            MembershipChange::RemoveDead => {
+                let victim = self.victim(false, choice)?;
+                let slot = cluster.slot_at(&victim)?;
+                cluster.hold(slot, true);
+                cluster.handle().enter(|world| world.crash(slot));
+                let done = self.remove(victim, stopped).await;
+                cluster.hold(slot, false);
+                if done.is_none() {
+                    cluster.handle().enter(|world| world.start(slot));
+                }
+                done
+            }
+            MembershipChange::Update => {
+                let member = pick(&self.listed(|_| true), choice)?;
+                let base = member.peer_urls.first()?.clone();
+                let other = format!("{base}-{}", choice % 1000);
+                self.update(member.id, vec![base, other], stopped).await
+            }
+            MembershipChange::Replace { leader } => {
+                let victim = self.victim(leader, choice)?;
+                let slot = pick(&cluster.free_slots(), choice)?;
+                self.add(slot, true, choice, stopped).await?;
+                let url = cluster.url(slot);
+                let new = pick(&self.listed(|member| member.peer_urls.contains(&url)), 0)?;
+                self.promote(new.id, stopped).await?;
+                self.remove(victim, stopped).await
+            }
+            MembershipChange::Rejoin => {
+                let victim = self.victim(false, choice)?;
+                let slot = cluster.slot_at(&victim)?;
+                self.remove(victim, stopped).await?;
+                cluster.hold(slot, true);
+                cluster.handle().enter(|world| world.crash(slot));
+                let done = self.add(slot, choice.is_multiple_of(2), choice, stopped).await;
+                cluster.hold(slot, false);
+                done
+            }
+            MembershipChange::AddTaken => {
+                let url = pick(&self.listed(|_| true), choice)?.peer_urls.first()?.clone();
+                let request = pb::MemberAddRequest { peer_urls: vec![url], is_learner: false };
+                let call = async move |node: Node<Sim>| node.member_add(request).await;
+                self.switch_member();
+                self.client.ask(call).await?.err().map(|_| ())
+            }
+            MembershipChange::Zombie => {
+                let slot = pick(&cluster.removed_slots(), choice)?;
+                cluster.handle().enter(|world| world.start(slot));
+                Some(())
+            }
+            MembershipChange::TooManyLearners => self.add_too_many(choice, stopped).await,
+            MembershipChange::SameUrls => self.add_at_same_urls(choice, stopped).await,
+            MembershipChange::RemoveAll => self.remove_all().await,
+            MembershipChange::LoseOthers => self.lose_others().await,
+        }
+    }
+
+    /// Adds a machine, and starts it after a while.
+    async fn add(
+        &mut self,
+        slot: Slot,
+        learner: bool,
+        choice: u64,
+        stopped: &impl Fn() -> bool,
+    ) -> Option<()> {
+        let id = self.join(slot, learner, stopped).await?;
+        let cluster = self.cluster();
+        let patience = cluster.settings().election.as_nanos() * (choice / 7 % 4);
+        cluster.handle().nap(patience).await;
+        cluster.hold(slot, false);
+        cluster.settle(slot, id);
+        Some(())
+    }
+
+    async fn join(&mut self, slot: Slot, learner: bool, stopped: &impl Fn() -> bool) -> Option<MemberId> {
+        let url = self.cluster().url(slot);
+        for _ in 0..TRIES {
+            // An earlier attempt may have succeeded meanwhile.
+            if let Some(found) = pick(&self.listed(|member| member.peer_urls.contains(&url)), 0) {
+                return Some(found.id);
+            }
+            if stopped() {
+                return None;
+            }
+            self.switch_member();
+            let request = pb::MemberAddRequest { peer_urls: vec![url.clone()], is_learner: learner };
+            let call = async move |node: Node<Sim>| node.member_add(request).await;
+            match self.client.ask(call).await {
+                Some(Ok(added)) => {
+                    let id = MemberId(added.member?.id);
+                    self.cluster().roster().acknowledge(Acknowledged::Added(id));
+                    return Some(id);
+                }
+                Some(Err(ClientError::TooManyLearners)) => return None,
+                _ => self.pause().await,
+            }
+        }
+        None
+    }
+
+    async fn try_promote(&mut self, id: MemberId) -> Option<Result<pb::MemberPromoteResponse, ClientError>> {
+        self.switch_member();
+        let request = pb::MemberPromoteRequest { id: id.0 };
+        let answer = self.client.ask(async move |node: Node<Sim>| node.member_promote(request).await).await;
+        if let Some(Ok(_)) = answer {
+            self.cluster().roster().acknowledge(Acknowledged::Promoted(id));
+        }
+        answer
+    }
+
+    async fn promote(&mut self, id: MemberId, stopped: &impl Fn() -> bool) -> Option<()> {
+        for _ in 0..2 * TRIES {
+            match self.try_promote(id).await {
+                Some(Ok(_) | Err(ClientError::MemberNotLearner)) => return Some(()),
+                _ if stopped() => return None,
+                _ => self.pause().await,
+            }
+        }
+        None
+    }
+
+    async fn remove(&mut self, victim: Listed, stopped: &impl Fn() -> bool) -> Option<()> {
+        for _ in 0..TRIES {
+            self.switch_member();
+            let request = pb::MemberRemoveRequest { id: victim.id.0 };
+            let call = async move |node: Node<Sim>| node.member_remove(request).await;
+            let answer = self.client.ask(call).await;
+            if let Some(Ok(_)) = answer {
+                self.cluster().roster().acknowledge(Acknowledged::Removed(victim.id));
+            }
+            match answer {
+                Some(Ok(_) | Err(ClientError::MemberNotFound)) => return Some(()),
+                _ if stopped() => return None,
+                _ => self.pause().await,
+            }
+        }
+        None
+    }
+
+    async fn update(
+        &mut self,
+        id: MemberId,
+        peer_urls: Vec<String>,
+        stopped: &impl Fn() -> bool,
+    ) -> Option<()> {
+        for _ in 0..TRIES {
+            self.switch_member();
+            let request = pb::MemberUpdateRequest { id: id.0, peer_urls: peer_urls.clone() };
+            let call = async move |node: Node<Sim>| node.member_update(request).await;
+            match self.client.ask(call).await {
+                Some(Ok(_) | Err(ClientError::MemberNotFound | ClientError::PeerURLExist)) => return Some(()),
+                _ if stopped() => return None,
+                _ => self.pause().await,
+            }
+        }
+        None
+    }
+
+    /// Picks a random member for the next request.
+    fn switch_member(&mut self) {
+        let living = self.client.cluster.living();
+        self.client.member = if living.is_empty() { 0 } else { living[self.client.rng.index(living.len())] };
+    }
+
+    async fn pause(&mut self) {
+        let election = self.client.cluster.settings().election.as_nanos();
+        let nap = self.client.rng.between(election / 4, election);
+        self.client.cluster.handle().nap(nap).await;
+    }
+
+    fn listed(&self, which: impl Fn(&Listed) -> bool) -> Vec<Listed> {
+        self.client.cluster.roster().newest().iter().filter(|member| which(member)).cloned().collect()
+    }
+
+    /// Picks a member to remove, if a majority of the remaining voters has been started.
+    fn victim(&self, leader: bool, choice: u64) -> Option<Listed> {
+        let cluster = &self.client.cluster;
+        let leaders: Vec<Listed> = self.listed(|member| Some(member.id) == cluster.leader());
+        let victim = match leader {
+            true => pick(&leaders, choice)?,
+            false => pick(&self.listed(|_| true), choice)?,
+        };
+        let others = self.listed(|member| !member.is_learner && member.id != victim.id);
+        let settled = others.iter().filter(|member| cluster.is_settled(member)).count();
+        (settled > others.len() / 2).then_some(victim)
+    }
+}
+
+fn pick<T: Clone>(among: &[T], choice: u64) -> Option<T> {
+    let at = choice.checked_rem(among.len() as u64)?;
+    among.get(at as usize).cloned()
+}
+
+fn counted(membership_change: MembershipChange) -> &'static str {
+    match membership_change {
+        MembershipChange::Add { learner: false } => "reform: voter added",
+        MembershipChange::Add { learner: true } => "reform: learner added",
+        MembershipChange::Promote => "reform: learner promoted",
+        MembershipChange::PromoteUnstarted => "reform: unstarted learner not promoted",
+        MembershipChange::Remove { leader: true } => "reform: leader removed",
+        MembershipChange::Remove { leader: false } => "reform: member removed",
+        MembershipChange::RemoveDead => "reform: dead member removed",
+        MembershipChange::Update => "reform: URLs changed",
+        MembershipChange::Replace { leader: true } => "reform: leader replaced",
+        MembershipChange::Replace { leader: false } => "reform: member replaced",
+        MembershipChange::Rejoin => "reform: wiped machine joined again",
+        MembershipChange::AddTaken => "reform: taken address refused",
+        MembershipChange::Zombie => "reform: removed member started",
+        MembershipChange::TooManyLearners => "reform: too many learners at once",
+        MembershipChange::SameUrls => "reform: one machine added several times",
+        MembershipChange::RemoveAll => "reform: all voters removed at once",
+        MembershipChange::LoseOthers => "reform: one member went on alone",
+    }
+}
+
+/// Whether a membership change can be committed by the deadline. It changes nothing.
+pub async fn can_still_change(client: Client, deadline: u64) -> bool {
+    let mut operator = Operator { client, unsure: Flag::default() };
+    let handle = operator.cluster().handle().clone();
+    loop {
+        let first = pick(&operator.listed(|_| true), 0);
+        let over = || handle.now() >= deadline || handle.enter(|world| !world.violations().is_empty());
+        let Some(Listed { id, peer_urls, .. }) = first else { return false };
+        if operator.update(id, peer_urls, &over).await.is_some() {
+            return true;
+        }
+        if over() {
+            return false;
+        }
+    }
+}
+
+/// After the storm, starts every member of the cluster. Without a leader it also starts removed members: a member that
+/// has not applied the removal may need their votes.
+pub async fn steward(cluster: Cluster, stopped: impl Fn() -> bool) {
+    let patience = 4 * cluster.settings().election.as_nanos();
+    let mut led_at = cluster.handle().now();
+    while !stopped() {
+        // Observers learn the commit index of a single member only in this way.
+        for slot in 0..cluster.len() {
+            if let Some(update) = cluster.update(slot) {
+                let applied = update.raft_status.applied;
+                cluster.handle().enter(|world| world.observe(&Happening::Looked { member: slot, applied }));
+            }
+        }
+        for member in cluster.roster().newest().iter() {
+            let Some(slot) = cluster.slot_at(member) else { continue };
+            if !cluster.is_settled(member) {
+                cluster.handle().enter(|world| world.crash(slot));
+                cluster.settle(slot, member.id);
+            } else {
+                cluster.handle().enter(|world| {
+                    if !world.is_up(slot) {
+                        world.start(slot);
+                    }
+                });
+            }
+        }
+        let now = cluster.handle().now();
+        if cluster.leader().is_some() {
+            led_at = now;
+        } else if now - led_at > patience {
+            led_at = now;
+            for slot in cluster.removed_slots() {
+                cluster.handle().enter(|world| world.start(slot));
+            }
+        }
+        cluster.handle().nap(50_000_000).await;
+    }
+}

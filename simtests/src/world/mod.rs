@@ -1,0 +1,7 @@
+//! The simulated world of a run: the members, their clients, the operator and the faults.
+pub mod client;
+pub mod cluster;
+pub(crate) mod flag;
+pub(crate) mod membership;
+pub mod nemesis;
+pub mod workload;

@@ -1,0 +1,230 @@
+//! A disk destroys synced data: a bit flips, or a write lands in the wrong place. Raft survives that on a minority of
+//! disks only, so only members with permanent failures have such disks.
+//!
+//! The damage always hits the data of an entry that is not the last record of its segment. etcd's format protects
+//! neither a record's type nor its length, and a damaged last record cannot be told from a torn write.
+use super::{FaultKind, Injector};
+use crate::check::invariants::{CHECKPOINTS, FOLDER, entry_data, read};
+use detcd_core::checkpoint::snap;
+use detcd_runtime_sim::{
+    Rng, Slot, World,
+    disk::{Platter, SECTOR},
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, ops::Range};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BitRot {
+    member: Slot,
+    /// Picks a bit among those on disk at that time.
+    place: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Misdirected {
+    member: Slot,
+    /// Picks a place among those on disk at that time.
+    place: u64,
+}
+
+impl fmt::Display for BitRot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.member + 1)
+    }
+}
+
+impl fmt::Display for Misdirected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.member + 1)
+    }
+}
+
+pub fn rot(rng: &mut Rng, member: Slot) -> FaultKind {
+    FaultKind::BitRot(BitRot { member, place: rng.u64() >> 1 })
+}
+
+pub fn misdirected(rng: &mut Rng, member: Slot) -> FaultKind {
+    FaultKind::Misdirected(Misdirected { member, place: rng.u64() >> 1 })
+}
+
+/// A bit flips in the newest checkpoint. The member must recover without losing data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageRot {
+    member: Slot,
+    /// Picks a bit among those on disk at that time.
+    place: u64,
+}
+
+impl fmt::Display for ImageRot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.member + 1)
+    }
+}
+
+pub fn image_rot(rng: &mut Rng, member: Slot) -> FaultKind {
+    FaultKind::ImageRot(ImageRot { member, place: rng.u64() >> 1 })
+}
+
+impl Injector for ImageRot {
+    fn name(&self) -> &'static str {
+        "bit rot in a checkpoint"
+    }
+    fn members(&self) -> Vec<Slot> {
+        vec![self.member]
+    }
+    fn begin(&self, world: &mut World, _: u64) {
+        let disk = world.disk(self.member);
+        let files = checkpoints(disk);
+        let image = files.iter().rfind(|(name, bytes)| name.ends_with(".db") && !bytes.is_empty());
+        let Some((image, _)) = image else { return };
+        // Hits the image, or the checksums beside it.
+        let sums = format!("{image}.sums");
+        let of_sums = self.place.is_multiple_of(8);
+        if !has_another_start(disk) {
+            // A member whose only checkpoint came from its leader would have to start empty.
+            return;
+        }
+        let Some((name, bytes)) =
+            files.iter().find(|(name, _)| *name == if of_sums { sums.as_str() } else { image.as_str() })
+        else {
+            return;
+        };
+        flip(world, self.member, (name, bytes), self.place / 104_729, self.place / 8);
+    }
+    fn end(&self, _: &mut World) {}
+}
+
+/// A bit flips in every checkpoint of a member, which must fetch from the others what its log no longer has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagesRot {
+    member: Slot,
+    /// Picks a bit among those on disk at that time.
+    place: u64,
+}
+
+impl fmt::Display for ImagesRot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.member + 1)
+    }
+}
+
+pub fn images_rot(rng: &mut Rng, member: Slot) -> FaultKind {
+    FaultKind::ImagesRot(ImagesRot { member, place: rng.u64() >> 1 })
+}
+
+impl Injector for ImagesRot {
+    fn name(&self) -> &'static str {
+        "bit rot in every checkpoint"
+    }
+    fn members(&self) -> Vec<Slot> {
+        vec![self.member]
+    }
+    fn begin(&self, world: &mut World, _: u64) {
+        let files = checkpoints(world.disk(self.member));
+        for (name, bytes) in files.iter().filter(|(name, _)| name.ends_with(".db")) {
+            flip(world, self.member, (name, bytes), self.place / 8, self.place);
+        }
+    }
+    fn end(&self, _: &mut World) {}
+}
+
+/// Durable files of checkpoints, by name.
+fn checkpoints(disk: &Platter) -> Vec<(String, Vec<u8>)> {
+    disk.durable(CHECKPOINTS).map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).collect()
+}
+
+/// Flips a bit. Both numbers wrap around; an empty file stays as it is.
+fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, bit: u64) {
+    let at = at as usize % bytes.len().max(1);
+    let Some(byte) = bytes.get(at) else { return };
+    if world.disk_mut(member).damage(name, at, &[byte ^ 1 << (bit % 8)]) {
+        world.count("disk: bit flipped in a checkpoint");
+    }
+}
+
+/// Whether the member can start from an older checkpoint without losing entries. The log does not lead from older ones
+/// to a checkpoint that came from the leader.
+fn has_another_start(disk: &Platter) -> bool {
+    let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
+    let usable = log.starts().filter(|start| {
+        let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
+        log.check(*start).is_ok() && (start.index == 0 || disk.exists(&image))
+    });
+    let usable: BTreeSet<u64> = usable.map(|start| start.index).collect();
+    usable.len() > 1 && usable.last().is_some_and(|newest| log.last_index() >= *newest)
+}
+
+/// A segment with the positions of its entries' data, except the last record.
+struct Target {
+    name: String,
+    bytes: Vec<u8>,
+    entries: Vec<Range<usize>>,
+    /// The offset of the last record.
+    end: usize,
+}
+
+/// Picks a segment with synced entries that are not its last record.
+fn target(disk: &Platter, place: u64) -> Option<Target> {
+    let targets = disk.durable(FOLDER).filter(|(name, _)| name.ends_with(".wal"));
+    let mut targets: Vec<Target> = targets
+        .filter_map(|(name, bytes)| {
+            let (entries, end) = entry_data(bytes);
+            let entries: Vec<_> =
+                entries.into_iter().filter(|data| data.end <= end && !data.is_empty()).collect();
+            let target = Target { name: name.to_owned(), bytes: bytes.to_vec(), entries, end };
+            (!target.entries.is_empty()).then_some(target)
+        })
+        .collect();
+    if targets.is_empty() {
+        return None;
+    }
+    // Independent of the position within the segment.
+    let at = (place % 7919) as usize % targets.len();
+    Some(targets.swap_remove(at))
+}
+
+impl Injector for BitRot {
+    fn name(&self) -> &'static str {
+        "bit rot"
+    }
+    fn members(&self) -> Vec<Slot> {
+        vec![self.member]
+    }
+    fn begin(&self, world: &mut World, _: u64) {
+        let Some(target) = target(world.disk(self.member), self.place) else { return };
+        let data = &target.entries[(self.place / 7919) as usize % target.entries.len()];
+        let at = data.start + (self.place / 104_729) as usize % data.len();
+        let byte = target.bytes[at] ^ 1 << (self.place % 8);
+        if world.disk_mut(self.member).damage(&target.name, at, &[byte]) {
+            world.count("disk: bit flipped");
+        }
+    }
+    fn end(&self, _: &mut World) {}
+}
+
+impl Injector for Misdirected {
+    fn name(&self) -> &'static str {
+        "misdirected write"
+    }
+    fn members(&self) -> Vec<Slot> {
+        vec![self.member]
+    }
+    /// Writes the last record a second time, over an older entry.
+    fn begin(&self, world: &mut World, _: u64) {
+        let Some(target) = target(world.disk(self.member), self.place) else { return };
+        let data = &target.entries[(self.place / 7919) as usize % target.entries.len()];
+        let last = &target.bytes[target.end..];
+        let len = last.len().min(target.end - data.start);
+        let mut hit = target.bytes.clone();
+        hit[data.start..][..len].copy_from_slice(&last[..len]);
+        let sectors = hit.chunks(SECTOR).take(data.end.div_ceil(SECTOR)).skip(data.start / SECTOR);
+        if sectors.into_iter().any(|sector| sector.iter().all(|byte| *byte == 0)) {
+            // The last record has a hole from a power loss, and would make the entry look like a torn write.
+            return;
+        }
+        if world.disk_mut(self.member).damage(&target.name, data.start, &last[..len]) {
+            world.count("disk: write misdirected");
+        }
+    }
+    fn end(&self, _: &mut World) {}
+}

@@ -1,0 +1,31 @@
+//! Restarts members that halted, as an init system would.
+use crate::check::invariants::names_damage;
+use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
+
+pub struct Supervisor {
+    rng: Rng,
+    election_ns: u64,
+}
+
+impl Supervisor {
+    pub fn new(seed: u64, election_ns: u64) -> Supervisor {
+        Supervisor { rng: Rng::split(seed, Concern::Faults, 1), election_ns }
+    }
+
+    fn halted(&mut self, member: Slot, why: &str, world: &mut World) {
+        // A running member that finds damage can start from another checkpoint.
+        if names_damage(world, member, why) && !why.starts_with("values in memory") {
+            // It would halt again.
+            world.count("process: gave up a damaged log");
+            return world.fail_permanently(member);
+        }
+        let delay = self.rng.between(1_000_000, self.election_ns);
+        world.after(delay, move |world| world.start(member));
+    }
+}
+
+observer! {
+    impl Observer for Supervisor (&mut self, world) {
+        Halted { member, why } => { self.halted(member, why, world) }
+    }
+}
