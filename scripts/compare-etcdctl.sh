@@ -15,16 +15,15 @@
 
 # Commands in single quotes are for another shell, and matches() uses the lists by name.
 # shellcheck disable=SC2016,SC2034
-set -uo pipefail
-export LC_ALL=C
-
-usage() { sed -n '2,14s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/common.sh"
+# A command that fails is a result here.
+set +e
+die_code=2
 mode=clients
 if [[ ${1:-} == --servers ]]; then mode=servers; shift; fi
 [[ $# -eq 3 ]] || usage
-for program in "$@"; do
-  command -v "$program" >/dev/null || { echo "compare-etcdctl: no program $program" >&2; exit 2; }
-done
+need "$@"
 
 paced() { awk -v seconds="$1" -v pace="${PACE:-1}" 'BEGIN { print seconds * pace }'; }
 
@@ -81,63 +80,19 @@ if [[ $mode == clients && $("$2" version 2>/dev/null) != 'etcdctl version: 3.7.'
 fi
 # ---------------------------------------------------------------------------------------------------------------------
 
-work=$(mktemp -d)
-server_pid=
-cleanup() {
-  stop_server
-  if [[ -n ${KEEP:-} ]]; then echo "the outputs are in $work"; else rm -rf "$work"; fi
-}
-trap cleanup EXIT
-trap 'exit 2' INT TERM
-
-free_port() {
-  local port
-  while :; do
-    port=$((20000 + RANDOM % 12000))
-    # A failed connection means that the port is free on loopback.
-    (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { echo "$port"; return; }
-  done
-}
-
-client_port=$(free_port)
-peer_port=$(free_port)
-while [[ $peer_port == "$client_port" ]]; do peer_port=$(free_port); done
-endpoint=127.0.0.1:$client_port
+free_port; endpoint=127.0.0.1:$port
+free_port; peer_port=$port
 
 scheme=http server_tls=() mirror_tls=()
 if [[ -n ${TLS:-} ]]; then
   scheme=https
   # One certificate for authority, server and client.
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=cn -keyout "$work/key" -out "$work/cert" \
-    -addext subjectAltName=DNS:localhost,IP:127.0.0.1 2>/dev/null || { echo 'compare-etcdctl: openssl failed' >&2; exit 2; }
-  server_tls=(--cert-file "$work/cert" --key-file "$work/key" --trusted-ca-file "$work/cert" --client-cert-auth)
-  mirror_tls=(--dest-cacert "$work/cert" --dest-cert "$work/cert" --dest-key "$work/key")
-  export ETCDCTL_CACERT=$work/cert ETCDCTL_CERT=$work/cert ETCDCTL_KEY=$work/key
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=cn -keyout "$folder/key" -out "$folder/cert" \
+    -addext subjectAltName=DNS:localhost,IP:127.0.0.1 2>/dev/null || die 'openssl failed'
+  server_tls=(--cert-file "$folder/cert" --key-file "$folder/key" --trusted-ca-file "$folder/cert" --client-cert-auth)
+  mirror_tls=(--dest-cacert "$folder/cert" --dest-cert "$folder/cert" --dest-key "$folder/key")
+  export ETCDCTL_CACERT=$folder/cert ETCDCTL_CERT=$folder/cert ETCDCTL_KEY=$folder/key
 fi
-
-start_server() { # program, data directory
-  "$1" --name default --data-dir "$2" "${server_tls[@]}" \
-    --listen-client-urls "$scheme://$endpoint" --advertise-client-urls "$scheme://$endpoint" \
-    --listen-peer-urls "http://127.0.0.1:$peer_port" --initial-advertise-peer-urls "http://127.0.0.1:$peer_port" \
-    --initial-cluster "default=http://127.0.0.1:$peer_port" >"$2.log" 2>&1 &
-  server_pid=$!
-  for _ in $(seq 100); do
-    kill -0 "$server_pid" 2>/dev/null || break
-    # The member sets the cluster version shortly after the first successful read, which adds log entries.
-    if "$ctl" --endpoints "$endpoint" --command-timeout 1s get ready >/dev/null 2>&1; then sleep 1; return; fi
-    sleep 0.1
-  done
-  echo "compare-etcdctl: $1 does not start; its log:" >&2
-  tail -n 5 "$2.log" >&2
-  exit 2
-}
-
-stop_server() {
-  [[ -n $server_pid ]] || return 0
-  kill "$server_pid" 2>/dev/null
-  wait "$server_pid" 2>/dev/null
-  server_pid=
-}
 
 # --- a command -------------------------------------------------------------------------------------------------------
 record() { # name, command; inherits standard input
@@ -351,7 +306,7 @@ play() {
   named 'put: no server' env -u ETCDCTL_ENDPOINTS "$ctl" put a b --endpoints 127.0.0.1:1 --command-timeout 1s
   named 'get: the second endpoint works' env -u ETCDCTL_ENDPOINTS "$ctl" get foo --endpoints "127.0.0.1:1, $endpoint"
   named 'get: URL' env ETCDCTL_ENDPOINTS="$scheme://$endpoint" "$ctl" get foo
-  named 'get: localhost' env ETCDCTL_ENDPOINTS="localhost:$client_port" "$ctl" get foo
+  named 'get: localhost' env ETCDCTL_ENDPOINTS="localhost:${endpoint#*:}" "$ctl" get foo
 
   # flags and environment
   named 'environment: write-out' env ETCDCTL_WRITE_OUT=json "$ctl" get foo
@@ -497,14 +452,17 @@ matches() { # sets $reason for an expected difference
 
 run_side() { # side, client, server
   ctl=$2
-  out=$work/$1
+  out=$folder/$1
   number=0
   lease=
   mkdir -p "$out"
   : >"$out/leases"
-  start_server "$3" "$work/data-$1"
+  member "data-$1" "$3" "$scheme://$endpoint" "http://127.0.0.1:$peer_port" "${server_tls[@]}"
+  started "data-$1" "$ctl" --endpoints "$endpoint" --command-timeout 1s get ready
+  # The member sets the cluster version shortly after the first successful read, which adds log entries.
+  sleep 1
   play
-  stop_server
+  stop "data-$1"
 }
 
 if [[ $mode == clients ]]; then
@@ -517,13 +475,13 @@ fi
 
 equal=0 known=0 different=0
 printf '%-10s %s\n' RESULT COMMAND
-for name in "$work"/real/*.name; do
+for name in "$folder"/real/*.name; do
   case=$(basename "$name" .name)
   title=$(<"$name")
   for side in ours real; do
-    { normalise "$work/$side" "$work/$side/$case.out" "$title"; echo; normalise "$work/$side" "$work/$side/$case.code" ''; } >"$work/$side/$case.seen"
+    { normalise "$folder/$side" "$folder/$side/$case.out" "$title"; echo; normalise "$folder/$side" "$folder/$side/$case.code" ''; } >"$folder/$side/$case.seen"
   done
-  if cmp -s "$work/ours/$case.seen" "$work/real/$case.seen"; then
+  if cmp -s "$folder/ours/$case.seen" "$folder/real/$case.seen"; then
     equal=$((equal + 1))
     printf '%-10s %s\n' equal "${title:0:140}"
     continue
@@ -536,7 +494,7 @@ for name in "$work"/real/*.name; do
     different=$((different + 1))
     printf '%-10s %s\n' DIFFERENT "${title:0:140}"
   fi
-  diff -a --label ours "$work/ours/$case.seen" --label real "$work/real/$case.seen" | head -n 20 | cut -c 1-300 | sed 's/^/           /'
+  diff -a --label ours "$folder/ours/$case.seen" --label real "$folder/real/$case.seen" | head -n 20 | cut -c 1-300 | sed 's/^/           /'
 done
 echo "$((equal + known + different)) cases: $equal equal, $known known differences, $different unexpected"
 [[ $different -eq 0 ]]

@@ -10,14 +10,14 @@
 #
 # Exit codes: 0 no unexplained difference, 1 differences, 2 an error of the script or its setup. KEEP=1 keeps the
 # responses, VERBOSE=1 also shows the explained differences.
-set -uo pipefail
-export LC_ALL=C
 
-usage() { sed -n '2,12s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/common.sh"
+# A command that fails is a result here.
+set +e
+die_code=2
 [[ $# -eq 2 ]] || usage
-for program in "$@" curl jq; do
-  command -v "$program" >/dev/null || { echo "compare-gateway: no program $program" >&2; exit 2; }
-done
+need "$@" curl jq
 
 # --- expected differences --------------------------------------------------------------------------------------------
 # pattern of the request's name, reason
@@ -41,49 +41,9 @@ explained=(
 )
 # ---------------------------------------------------------------------------------------------------------------------
 
-work=$(mktemp -d)
-server_pid=
-stop_server() {
-  [[ -n $server_pid ]] || return 0
-  kill "$server_pid" 2>/dev/null
-  wait "$server_pid" 2>/dev/null
-  server_pid=
-}
-cleanup() {
-  stop_server
-  if [[ -n ${KEEP:-} ]]; then echo "the responses are in $work"; else rm -rf "$work"; fi
-}
-trap cleanup EXIT
-trap 'exit 2' INT TERM
-
-ports=()
-free_port() { # sets $port, each time to another port
-  while :; do
-    port=$((20000 + RANDOM % 12000))
-    [[ " ${ports[*]-} " == *" $port "* ]] && continue
-    # A failed connection means that the port is free on loopback.
-    (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { ports+=("$port"); return; }
-  done
-}
 free_port; client=http://127.0.0.1:$port
 free_port; peer=http://127.0.0.1:$port
 free_port; metrics=http://127.0.0.1:$port
-
-start_server() { # program, data directory
-  "$1" --name default --data-dir "$2" --listen-client-urls "$client" --advertise-client-urls "$client" \
-    --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" \
-    --listen-metrics-urls "$metrics" --cors 'http://friend.example:80' >"$2.log" 2>&1 &
-  server_pid=$!
-  for _ in $(seq 100); do
-    kill -0 "$server_pid" 2>/dev/null || break
-    # The member sets the cluster version shortly after it becomes healthy, which adds log entries.
-    if curl -sf "$client/health" >/dev/null; then sleep 1; return; fi
-    sleep 0.1
-  done
-  echo "compare-gateway: $1 does not start; its log:" >&2
-  tail -n 5 "$2.log" >&2
-  exit 2
-}
 
 # --- a request -------------------------------------------------------------------------------------------------------
 # shellcheck disable=SC2016 # the variables are jq's
@@ -290,22 +250,25 @@ play() {
 families() { sed -n 's/^# TYPE \([a-z_A-Z0-9]*\) \(.*\)/\1 \2/p' | sort; }
 
 for side in ours real; do
-  out=$work/$side
+  out=$folder/$side
   mkdir "$out"
   [[ $side == ours ]] && program=$1 || program=$2
-  start_server "$program" "$work/$side.data"
+  member "$side.data" "$program" "$client" "$peer" --listen-metrics-urls "$metrics" --cors 'http://friend.example:80'
+  started "$side.data" curl -sf "$client/health"
+  # The member sets the cluster version shortly after it becomes healthy, which adds log entries.
+  sleep 1
   play
-  curl -sS "$client/metrics" | families >"$work/$side.families"
-  curl -sS "$metrics/metrics" | families >"$work/$side.families.port"
-  stop_server
+  curl -sS "$client/metrics" | families >"$folder/$side.families"
+  curl -sS "$metrics/metrics" | families >"$folder/$side.families.port"
+  stop "$side.data"
 done
 
 # --- the comparison---------------------------------------------------------------------------------------------------
 same=0 known=0 different=0
-for file in "$work"/ours/*.result; do
+for file in "$folder"/ours/*.result; do
   at=$(basename "$file" .result)
-  name=$(<"$work/ours/$at.name")
-  real=$work/real/$at.result
+  name=$(<"$folder/ours/$at.name")
+  real=$folder/real/$at.result
   if cmp -s "$file" "$real"; then
     same=$((same + 1))
     echo "same       $name"
@@ -328,6 +291,6 @@ for file in "$work"/ours/*.result; do
   diff <(cut -c 1-600 "$real") <(cut -c 1-600 "$file") | sed 's/^/             /'
 done
 echo "metrics that only etcd has, with their types:"
-comm -13 "$work/ours.families" "$work/real.families" | sed 's/^/  /'
+comm -13 "$folder/ours.families" "$folder/real.families" | sed 's/^/  /'
 echo "$same same, $known explained, $different different"
 [[ $different -eq 0 ]]

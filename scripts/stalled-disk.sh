@@ -5,31 +5,18 @@
 #   stalled-disk.sh [ROUNDS]      default 5
 #
 # A preloaded library, compiled here with cc, blocks fsync and fdatasync of one member. The programs are etcd and etcdctl of
-# target/release, or of $BIN. Exit codes: 0 success, 1 failure, 2 an error of the script or its setup. The data directories
-# are kept unless the exit code is 0.
-set -uo pipefail
+# target/release, or of $BIN. Exit codes: 0 success, 1 a failure, 2 wrong arguments. KEEP=1 keeps the data directories.
 
-[[ ${1:-5} =~ ^[1-9][0-9]*$ ]] || { sed -n '2,10s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/common.sh"
+[[ ${1:-5} =~ ^[1-9][0-9]*$ ]] || usage
 rounds=${1:-5} timeout=30
 bin=${BIN:-"$(cd "$(dirname "$0")/.." && pwd)/target/release"}
-for program in "$bin/etcd" "$bin/etcdctl" "$(command -v cc)"; do
-  [[ -x $program ]] || { echo "stalled-disk: no program $program" >&2; exit 2; }
-done
-folder=$(mktemp -d)
-pids=()
+need "$bin/etcd" "$bin/etcdctl" cc
+# A member whose disk is stalled does not end.
+trap 'rm -f "$folder"/stall.*; clean_up' EXIT
 
-end() {
-  local code=$?
-  rm -f "$folder"/stall.*
-  kill "${pids[@]}" 2>/dev/null
-  wait 2>/dev/null
-  if [[ $code == 0 ]]; then rm -rf "$folder"; else echo "stalled-disk: the members are in $folder" >&2; fi
-  exit "$code"
-}
-trap end EXIT
-fail() { echo "stalled-disk: $*" >&2; exit 1; }
-
-cc -shared -fPIC -o "$folder/slow.so" -x c - -ldl <<'C' || exit 2
+cc -shared -fPIC -o "$folder/slow.so" -x c - -ldl <<'C'
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdlib.h>
@@ -48,12 +35,7 @@ int fsync(int file) {
 }
 C
 
-# Finds unused ports below the system's ephemeral ports.
-port=$((20000 + RANDOM % 10000)) ports=()
-while [[ ${#ports[@]} -lt 6 ]]; do
-  port=$((port + 1))
-  (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || ports+=("$port")
-done
+for _ in 1 2 3 4 5 6; do free_port; done
 initial='' endpoints=''
 for m in 0 1 2; do
   initial+="${initial:+,}m$m=http://127.0.0.1:${ports[2 * m]}"
@@ -62,16 +44,12 @@ done
 for m in 0 1 2; do
   peer=http://127.0.0.1:${ports[2 * m]} client=http://127.0.0.1:${ports[2 * m + 1]}
   LD_PRELOAD=$folder/slow.so STALLED_WHILE_EXISTS=$folder/stall.$m \
-    "$bin/etcd" --name "m$m" --data-dir "$folder/m$m.etcd" --initial-cluster "$initial" \
-    --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
-    --listen-client-urls "$client" --advertise-client-urls "$client" >"$folder/m$m.log" 2>&1 &
-  pids+=($!)
+    member "m$m" "$bin/etcd" "$client" "$peer" --name "m$m" --initial-cluster "$initial"
 done
 ctl() { "$bin/etcdctl" --endpoints "$endpoints" --command-timeout 2s "$@" 2>/dev/null; }
 # until_done LABEL COMMAND...: repeats the command until it succeeds.
 until_done() {
-  local label=$1 deadline=$((SECONDS + timeout)); shift
-  until "$@" >/dev/null; do ((SECONDS < deadline)) || fail "after $timeout s: no $label"; sleep 0.05; done
+  within "$timeout" "${@:2}" || die "after $timeout s: no $1"
 }
 until_done "healthy members" ctl endpoint health
 
@@ -81,7 +59,7 @@ leader_except() {
   for m in 0 1 2; do
     [[ $m != "${1:-}" ]] || continue
     "$bin/etcdctl" --endpoints "127.0.0.1:${ports[2 * m + 1]}" --command-timeout 1s endpoint status 2>/dev/null |
-      awk -F', ' -v m="$m" '$9 == "true" { print m }'
+      awk -F', ' -v m="$m" '$9 == "true" { print m }' || true
   done | grep .
 }
 healthy() { "$bin/etcdctl" --endpoints "127.0.0.1:${ports[2 * $1 + 1]}" endpoint health 2>/dev/null; }
@@ -90,13 +68,13 @@ milliseconds() { echo $(($(date +%s%N) / 1000000)); }
 
 acked=0
 for ((round = 1; round <= rounds; round++)); do
-  old=$(leader_except) || fail "there is no leader"
+  old=$(leader_except) || die "there is no leader"
   # Requests to the old leader wait for its disk.
   others=$(for m in 0 1 2; do [[ $m == "$old" ]] || echo "127.0.0.1:${ports[2 * m + 1]}"; done | paste -sd ,)
   touch "$folder/stall.$old"
   began=$(milliseconds) slowest=0 puts=0
   until new=$(leader_except "$old"); do
-    (($(milliseconds) < began + 1000 * timeout)) || fail "after $timeout s m$old is still the leader"
+    (($(milliseconds) < began + 1000 * timeout)) || die "after $timeout s m$old is still the leader"
     put_at=$(milliseconds)
     until_done "write" "$bin/etcdctl" --endpoints "$others" --command-timeout 2s put "round$round/$((puts += 1))" "$round"
     took=$(($(milliseconds) - put_at)) acked=$((acked + 1))
@@ -107,4 +85,4 @@ for ((round = 1; round <= rounds; round++)); do
   until_done "healthy m$old after the stall" healthy "$old"
 done
 found=$(ctl get --prefix round --keys-only | grep -c round)
-[[ $found == "$acked" ]] || fail "$acked writes were acknowledged, but $found exist"
+[[ $found == "$acked" ]] || die "$acked writes were acknowledged, but $found exist"

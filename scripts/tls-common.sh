@@ -1,68 +1,9 @@
 # shellcheck shell=bash
-# Functions for the scripts that test TLS: a temporary folder, free ports, certificates, servers. Sourced, not run.
-#
-# The script then works in the temporary folder. At its end the servers are ended and the folder is removed.
-set -euo pipefail
-export LC_ALL=C
+# Functions for the scripts that test TLS. Sourced, not run. The script then works in the temporary folder.
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/common.sh"
+need openssl curl
 
-die() { echo "$(basename "$0" .sh): $*" >&2; exit 1; }
-absolute() { # program
-  [[ -x $1 ]] || die "no program $1"
-  (cd "$(dirname "$1")" && echo "$PWD/$(basename "$1")")
-}
-script=$PWD/$0
-[[ $0 != /* ]] || script=$0
-usage() { sed -n '2,/^$/s/^# \{0,1\}//p' "$script" >&2; exit 2; }
-for tool in openssl curl; do
-  command -v "$tool" >/dev/null || die "no program $tool"
-done
-
-folder=$(mktemp -d)
-declare -A process=() # name: process id
-# shellcheck disable=SC2317,SC2329 # called by trap
-clean_up() {
-  for name in "${!process[@]}"; do stop "$name"; done
-  if [[ -n ${KEEP:-} ]]; then echo "the files are in $folder" >&2; else rm -rf "$folder"; fi
-}
-trap clean_up EXIT
-trap 'exit 2' INT TERM
-
-ports=()
-free_port() { # sets $port, each time to another port that is free on loopback
-  while :; do
-    port=$((20000 + RANDOM % 12000))
-    [[ " ${ports[*]-} " == *" $port "* ]] && continue
-    (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { ports+=("$port"); return; }
-  done
-}
-
-start() { # name, program and its arguments; the output is appended to NAME.log
-  local name=$1
-  shift
-  "$@" >>"$folder/$name.log" 2>&1 &
-  process[$name]=$!
-}
-started() { # name, command that succeeds once it serves
-  if ! within 30 eval "! runs $1 || ${*:2}" || ! runs "$1"; then
-    die "$1 does not serve: $(tail -n 3 "$folder/$1.log")"
-  fi
-}
-runs() { kill -0 "${process[$1]}" 2>/dev/null; }
-stop() { # name
-  kill "${process[$1]}" 2>/dev/null || true
-  wait "${process[$1]}" 2>/dev/null || true
-  unset "process[$1]"
-}
-within() { # seconds, command: repeats the command until it succeeds
-  local end=$((SECONDS + $1))
-  shift
-  until "$@" >/dev/null 2>&1; do
-    ((SECONDS < end)) || return 1
-    sleep 0.1
-  done
-}
-
-# --- certificates ----------------------------------------------------------------------------------------------------
 # An authority NAME has the files NAME.crt, NAME.key and NAME.crl; a certificate NAME has NAME.crt and NAME.key. Variables
 # before a call set the kind of its key and its validity: kind=rsa:2048 from=20200101000000Z until=20210101000000Z.
 
