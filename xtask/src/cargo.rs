@@ -1,6 +1,6 @@
 //! Runs cargo.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::Failure;
@@ -51,4 +51,22 @@ pub fn cargo_command(root: &Path) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root).env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command
+}
+
+/// Builds `program` of `package` as it ships, and returns its path.
+pub fn release(root: &Path, package: &str, program: &str) -> Result<PathBuf, Failure> {
+    let mut build = cargo_command(root);
+    build.args(["build", "--locked", "--release", "--package", package, "--bin", program]);
+    if program == "jepsen-like" {
+        build.args(["--features", "cli"]);
+    }
+    if !build.status()?.success() {
+        return Err(Failure::new(format!("{program} does not build")));
+    }
+    Ok(target_dir(root).join("release").join(program))
+}
+
+/// Cargo's target directory.
+pub fn target_dir(root: &Path) -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))
 }

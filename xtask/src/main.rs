@@ -10,6 +10,7 @@ mod pgo;
 mod purity;
 mod scripts;
 mod simulator;
+mod soak;
 mod steps;
 mod tidy;
 
@@ -45,11 +46,11 @@ enum Task {
         #[arg(long)]
         require_tools: bool,
     },
-    /// Run the long checks: ten thousand fresh seeds of each simulation, every quick seeded bug, fresh chains of certificates, all
-    /// client programs, packages
+    /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh chains of certificates, all client
+    /// programs, the interfaces of the public libraries, packages, and all scripts
     ///
     /// Run this before a release.
-    Soak,
+    Soak(soak::Options),
     /// Check project rules that the compiler does not know
     #[command(after_help = tidy::rules_help())]
     Tidy,
@@ -65,8 +66,7 @@ enum Task {
     },
     /// Generate Rust from proto/proto/*.proto
     ///
-    /// Messages go to proto/src/generated, gRPC services to runtime-tokio/src/generated. Both are committed. The
-    /// settings are in codegen/src/tables.rs.
+    /// The messages go to proto/src/generated, and are committed. The settings are in codegen/src/tables.rs.
     Codegen {
         /// Write nothing; fail if a committed file is out of date
         #[arg(long)]
@@ -111,7 +111,7 @@ fn main() -> ExitCode {
         Task::Verify { tests } => steps::verify(&root, tests),
         Task::Fix => steps::fix(&root),
         Task::Ci { require_tools } => steps::ci(&root, require_tools),
-        Task::Soak => steps::soak(&root),
+        Task::Soak(options) => soak::run(&root, &options),
         Task::Tidy => tidy::run(&root),
         Task::Purity => purity::run(&root),
         Task::Scripts { require_tools } => scripts::run(&root, require_tools),

@@ -223,7 +223,7 @@ fn unrecorded(declared: &BTreeMap<String, Declared>, record: &str) -> Vec<String
 /// The dependencies in one Cargo.toml.
 #[derive(Default)]
 struct Declared {
-    /// Normal and not optional.
+    /// Normal dependencies that are not optional.
     required: BTreeSet<String>,
     /// Optional, build and dev dependencies.
     other: BTreeSet<String>,

@@ -1,8 +1,9 @@
 //! Checks shell scripts with shellcheck, and Python files with ruff and mypy.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use crate::soak::is_installed;
 use crate::{Failure, tidy};
 
 struct Check {
@@ -55,7 +56,7 @@ pub fn run(root: &Path, tools_required: bool) -> Result<(), Failure> {
         if paths.is_empty() || missing.contains(tool) {
             continue;
         }
-        if !is_installed(tool) {
+        if !is_installed(tool, "--version") {
             println!("skipped: {tool} is not installed; to install it: python3 -m pip install {package}");
             missing.push(tool);
             continue;
@@ -73,11 +74,6 @@ pub fn run(root: &Path, tools_required: bool) -> Result<(), Failure> {
     if failed.is_empty() { Ok(()) } else { Err(Failure::new(format!("scripts: {}", failed.join("; ")))) }
 }
 
-fn is_installed(tool: &str) -> bool {
-    let status = Command::new(tool).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,9 +88,9 @@ mod tests {
 
     #[test]
     fn each_script_has_its_tools() {
-        check("scripts/grow.sh", "", &["shellcheck"]);
+        check("scripts/rotate.sh", "", &["shellcheck"]);
         check(".ci/run", "#!/usr/bin/env bash\n", &["shellcheck"]);
-        check("scripts/large.py", "#!/usr/bin/env python3\n", &["ruff", "mypy"]);
+        check("scripts/tool.py", "#!/usr/bin/env python3\n", &["ruff", "mypy"]);
         check("tests/clients/python/areas.py", "", &["ruff"]);
         check("docs/api.md", "see run.sh\n", &[]);
     }

@@ -11,7 +11,7 @@ use crate::{Failure, bench};
 
 /// The size of a run.
 pub struct Scale {
-    /// Number of seeds per simulation; each commit gets different ones.
+    /// Number of seeds of the default simulation; each commit gets different ones.
     pub fresh_seeds: u64,
     /// The quick seeded bugs are split into this many parts; the commit selects one.
     pub bug_parts: u64,
@@ -19,8 +19,8 @@ pub struct Scale {
     pub catches: &'static str,
 }
 
-pub const CI: Scale = Scale { fresh_seeds: 150, bug_parts: 8, catches: "3" };
-pub const SOAK: Scale = Scale { fresh_seeds: 10_000, bug_parts: 1, catches: "5" };
+pub const CI: Scale = Scale { fresh_seeds: 250, bug_parts: 8, catches: "3" };
+pub const SOAK: Scale = Scale { fresh_seeds: 17_000, bug_parts: 1, catches: "5" };
 
 /// Enough seeds of the default profile for every kind of fault to occur.
 const FIXED_SEEDS: &str = "0..500";
@@ -28,16 +28,16 @@ const FIXED_SEEDS: &str = "0..500";
 /// Seeds whose transcripts are compared between builds and thread counts.
 const SAME_SEEDS: &str = "0..10";
 
-/// The recorded number of seeds per seeded bug; `etcdsim museum --numbers` writes it.
+/// The recorded number of seeds per seeded bug; `etcdsim bugs --numbers` writes it.
 const BUGS: &str = "simtests/museum/found.json";
 
-/// The two simulations.
+/// The values of `--sim`.
 const SIMS: [&str; 2] = ["member", "replica"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Optimisation {
     None,
-    /// As the tests use it.
+    /// The level of the build that the tests use.
     Some,
 }
 
@@ -79,7 +79,7 @@ fn etcdsim(root: &Path, program: &Path, args: &[&str], codes: &[i32]) -> Result<
     }
 }
 
-/// 2: the checker gave up on some histories; the others are correct.
+/// Exit codes of a run without failures. With 2, the checker gave up on some histories.
 const CLEAN: &[i32] = &[0, 2];
 
 /// Runs the saved failures of the corpus, and five hundred seeds in which every kind of fault must occur.
@@ -97,8 +97,9 @@ pub fn fixed_seeds(root: &Path) -> Result<(), Failure> {
 pub fn fresh_seeds(root: &Path, scale: &Scale) -> Result<(), Failure> {
     let program = build(root, Optimisation::Some)?;
     let first = commit_number(root)?;
-    let seeds = format!("{}..{}", first, first + scale.fresh_seeds);
-    for sim in SIMS {
+    // Both simulations run the same core, so `replica` needs few seeds: they test its engine.
+    for (sim, count) in SIMS.into_iter().zip([scale.fresh_seeds, scale.fresh_seeds / 5]) {
+        let seeds = format!("{first}..{}", first + count);
         let run =
             ["run", "--progress", "plain", "--keep-going", "--verify", "5", "--sim", sim, "--seeds", &seeds];
         etcdsim(root, &program, &run, CLEAN)?;
@@ -150,7 +151,7 @@ fn compare_transcripts(root: &Path, runs: &[(&PathBuf, &str)]) -> Result<(), Fai
 /// Checks that seeded bugs are found within three times the recorded number of seeds.
 pub fn seeded_bugs(root: &Path, scale: &Scale) -> Result<(), Failure> {
     let part = format!("{}/{}", commit_number(root)? % scale.bug_parts + 1, scale.bug_parts);
-    let args = ["museum", "--check", BUGS, "--catches", scale.catches, "--shard", &part];
+    let args = ["bugs", "--check", BUGS, "--catches", scale.catches, "--shard", &part];
     etcdsim(root, &build(root, Optimisation::Some)?, &args, &[0])
 }
 

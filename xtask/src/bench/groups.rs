@@ -15,7 +15,7 @@ const SMALL: &str = "put connections=4 clients=4 pause-us=1000 keys=1000";
 /// Numbers of the keys with large values begin here, above those of the small puts.
 const LARGE_FROM: u32 = 1_000_000;
 const LARGE_BYTES: u32 = 100 << 10;
-/// Longer than any work beside a load. The load ends with that work.
+/// Maximum duration of a load that runs beside other work. It is stopped when that work ends.
 const WORK_MAX: &str = "seconds=600";
 /// Time under load before a server gets other work.
 const QUIET: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ impl Bench {
         Ok(())
     }
 
-    /// An error here, as in the other groups, concerns all rows.
+    /// Measures the rows of requests. An error that is returned fails all of them.
     fn requests(&mut self, pair: &mut [Cluster; 2], rows: &[&'static Row]) -> Result<(), String> {
         let keys = if self.is_quick { 20_000 } else { 100_000 };
         for cluster in &*pair {
@@ -145,7 +145,7 @@ impl Bench {
         Ok(output.number("disturbed-p99")? / output.number("p99")?)
     }
 
-    /// The same for checkpoints. Only this etcd writes them.
+    /// The 99th percentile of puts during a checkpoint, divided by that before it. Only detcd writes checkpoints.
     fn during_checkpoints(&self, cluster: &Cluster, keys: u32) -> Result<Values, String> {
         let folder = cluster.data().join("member/snap");
         let generator = &self.generator;

@@ -15,8 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::cargo::cargo_command;
-use crate::clients::target_dir;
+use crate::cargo::{release, target_dir};
 use crate::{Failure, simulator};
 use generator::Generator;
 use groups::Bench;
@@ -132,14 +131,13 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
             return Err(Failure::new(format!("{} is not a file", etcd.display())));
         }
     }
-    let target = target_dir(root);
-    let parent = options.dir.clone().unwrap_or_else(|| target.clone());
+    let parent = options.dir.clone().unwrap_or_else(|| target_dir(root));
     std::fs::create_dir_all(&parent)?;
     check_resources(&parent, &rows, options.quick)?;
-    let load = build(root, &target, "detcd-load", "load")?;
+    let load = release(root, "detcd-load", "load")?;
     let ours = match &options.etcd {
         Some(etcd) => etcd.clone(),
-        None => build(root, &target, "detcd", "etcd")?,
+        None => release(root, "detcd", "etcd")?,
     };
 
     if options.quick {
@@ -171,15 +169,6 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         [] => Ok(()),
         failed => Err(Failure::new(format!("not measured: {}", failed.join(", ")))),
     }
-}
-
-/// Builds a program with optimisation.
-pub fn build(root: &Path, target: &Path, package: &str, program: &str) -> Result<PathBuf, Failure> {
-    let args = ["build", "--locked", "--release", "--package", package, "--bin", program];
-    if !cargo_command(root).args(args).status()?.success() {
-        return Err(Failure::new(format!("{program} does not build")));
-    }
-    Ok(target.join("release").join(program))
 }
 
 /// Fails unless there is enough free disk space and memory for both servers.

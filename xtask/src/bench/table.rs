@@ -19,9 +19,9 @@ pub enum Group {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Goal {
     None,
-    /// Of this server divided by the other.
+    /// The maximum of this server's value divided by the other's.
     Ratio(f64),
-    /// Of this server alone. The values of the row are ratios already.
+    /// The maximum of this server's value, for rows whose values are ratios already.
     Own(f64),
 }
 
@@ -96,7 +96,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// None without values.
+    /// Returns `None` if there are no values.
     pub fn of(values: &[f64]) -> Option<Spread> {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -189,7 +189,7 @@ impl Table {
     }
 }
 
-/// Three digits, or more before the point.
+/// Formats a number with three significant digits, or with all digits before the point.
 fn number(value: f64) -> String {
     let decimals = if value >= 100.0 {
         0

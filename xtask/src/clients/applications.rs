@@ -11,9 +11,8 @@ use serde_json::Value;
 
 use super::language::Language;
 use super::process::{self, Ended, last_line};
-use super::{build_etcd, target_dir};
 use crate::Failure;
-use crate::cargo::cargo_command;
+use crate::cargo::{release, target_dir};
 
 struct Application {
     /// Its file in tests/applications.
@@ -79,8 +78,9 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         return Err(Failure::new("applications: none is written in that language"));
     }
     let target = target_dir(root);
-    let etcd = options.etcd.clone().map_or_else(|| build_etcd(root, &target), Ok)?;
-    let jepsen_like = options.jepsen_like.clone().map_or_else(|| build_jepsen_like(root, &target), Ok)?;
+    let etcd = options.etcd.clone().map_or_else(|| release(root, "detcd", "etcd"), Ok)?;
+    let jepsen_like =
+        options.jepsen_like.clone().map_or_else(|| release(root, "detcd-jepsen-like", "jepsen-like"), Ok)?;
     let (mut failed, mut built) = (Vec::new(), Vec::new());
     for application in chosen {
         let file = application.file;
@@ -135,14 +135,6 @@ fn build(root: &Path, target: &Path, application: &Application) -> Result<Comman
     std::fs::create_dir_all(&home)?;
     let file = root.join("tests/applications").join(application.file);
     language.build(&file, &root.join("tests/clients").join(language.name()), &home)
-}
-
-fn build_jepsen_like(root: &Path, target: &Path) -> Result<PathBuf, Failure> {
-    let build = ["build", "--locked", "--release", "--package", "detcd-jepsen-like", "--features", "cli"];
-    if !cargo_command(root).args(build).args(["--bin", "jepsen-like"]).status()?.success() {
-        return Err(Failure::new("jepsen-like does not build"));
-    }
-    Ok(target.join("release/jepsen-like"))
 }
 
 /// The runs of one program.

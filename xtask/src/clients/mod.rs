@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::Failure;
-use crate::cargo::cargo_command;
+use crate::cargo::{cargo_command, release, target_dir};
 use certificates::Certificates;
 use language::{Language, Program};
 use report::{Outcome, Report};
@@ -86,7 +86,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let etcd = match (&options.etcd, &options.real) {
         (Some(path), _) => path.clone(),
         (None, Some(version)) => fetch_etcd(root, version)?,
-        (None, None) => build_etcd(root, &target)?,
+        (None, None) => release(root, "detcd", "etcd")?,
     };
     let scratch = target.join("clients");
     let certificates =
@@ -140,14 +140,6 @@ fn run_program(
     Ok((outcome, calls))
 }
 
-fn build_etcd(root: &Path, target: &Path) -> Result<PathBuf, Failure> {
-    let build = ["build", "--locked", "--release", "--package", "detcd", "--bin", "etcd"];
-    if !cargo_command(root).args(build).status()?.success() {
-        return Err(Failure::new("etcd does not build"));
-    }
-    Ok(target.join("release/etcd"))
-}
-
 fn fetch_etcd(root: &Path, version: &str) -> Result<PathBuf, Failure> {
     let mut fetch = cargo_command(root);
     let output = fetch.args(["jepsen-like", "fetch-etcd", version]).stderr(Stdio::inherit()).output()?;
@@ -155,9 +147,4 @@ fn fetch_etcd(root: &Path, version: &str) -> Result<PathBuf, Failure> {
         return Err(Failure::new(format!("etcd {version} cannot be downloaded, see above")));
     }
     Ok(Path::new(String::from_utf8_lossy(&output.stdout).trim()).join("etcd"))
-}
-
-/// Cargo's target directory.
-pub fn target_dir(root: &Path) -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))
 }

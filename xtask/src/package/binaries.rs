@@ -6,8 +6,7 @@ use std::process::{Command, Stdio};
 use super::release::git;
 use super::symbols::{Program, Splitter, Symbols};
 use super::tree::Tree;
-use crate::cargo::cargo_command;
-use crate::clients::target_dir;
+use crate::cargo::{cargo_command, target_dir};
 use crate::{Failure, pgo};
 
 pub const MUSL: &str = "x86_64-unknown-linux-musl";
@@ -46,7 +45,7 @@ impl Binaries {
         }
     }
 
-    /// By the name of the program.
+    /// The files of symbols, by the name of their program.
     pub fn symbols(&self) -> impl Iterator<Item = (&'static str, &Symbols)> {
         NAMES.into_iter().zip(&self.0).filter_map(|(name, program)| Some((name, program.symbols.as_ref()?)))
     }

@@ -2,11 +2,11 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use super::release::Release;
 use super::{Options, run};
 use crate::Failure;
+use crate::soak::{is_installed, script};
 
 /// Installs the Debian package over Debian's own etcd.
 pub fn debian(root: &Path) -> Result<(), Failure> {
@@ -24,7 +24,7 @@ pub fn debian(root: &Path) -> Result<(), Failure> {
     let out = PathBuf::from("target/package");
     let package = out.join(format!("detcd_{version}_{arch}.deb"));
     run(root, &Options { target, out, binaries: None, pgo: false, profile: None })?;
-    script(root, "debian-package.sh", &[&package])
+    script(root, "debian-package.sh", [&package], None)
 }
 
 /// Renders the Helm chart.
@@ -33,15 +33,5 @@ pub fn chart(root: &Path) -> Result<(), Failure> {
         println!("skipped: helm is not installed; to install it: go install helm.sh/helm/v3/cmd/helm@latest");
         return Ok(());
     }
-    script(root, "chart.sh", &[])
-}
-
-fn is_installed(tool: &str, argument: &str) -> bool {
-    let status = Command::new(tool).arg(argument).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
-}
-
-fn script(root: &Path, name: &str, args: &[&Path]) -> Result<(), Failure> {
-    let status = Command::new(root.join("scripts").join(name)).current_dir(root).args(args).status()?;
-    if status.success() { Ok(()) } else { Err(Failure::new(format!("scripts/{name} failed"))) }
+    script(root, "chart.sh", None::<&str>, None)
 }

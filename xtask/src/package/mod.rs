@@ -19,7 +19,7 @@ use clap::Args;
 use sha2::{Digest, Sha256};
 
 use crate::Failure;
-use crate::clients::target_dir;
+use crate::cargo::target_dir;
 use binaries::{Binaries, MUSL};
 use release::Release;
 use symbols::Splitter;

@@ -12,7 +12,7 @@ use crate::bench::Folder;
 
 pub struct Program {
     pub code: Vec<u8>,
-    /// None for a program that has none.
+    /// `None` if the program has no symbols.
     pub symbols: Option<Symbols>,
 }
 

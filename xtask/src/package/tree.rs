@@ -17,7 +17,7 @@ pub struct Tree(BTreeMap<String, Entry>);
 
 struct Entry {
     mode: u32,
-    /// None for a folder.
+    /// The content of a file; `None` for a folder.
     data: Option<Vec<u8>>,
 }
 

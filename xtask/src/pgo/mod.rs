@@ -13,8 +13,7 @@ use clap::{Args, ValueEnum};
 use crate::Failure;
 use crate::bench::cluster::Process;
 use crate::bench::{Folder, Stop, free_disk};
-use crate::cargo::cargo_command;
-use crate::clients::target_dir;
+use crate::cargo::{cargo_command, target_dir};
 
 pub const HELP: &str = "\
 Builds the program with counters, records a profile of typical work, and builds the program again with it. That takes two \

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 
 use super::Program;
 use crate::Failure;
+use crate::bench::Stop;
 use crate::bench::cluster::{Cluster, Process, last_line};
 use crate::bench::generator::{FILL, Generator, load_of};
 use crate::bench::table::{Group, ROWS};
-use crate::bench::{self, Stop};
-use crate::clients::target_dir;
+use crate::cargo::release;
 
 const KEYS: u32 = 100_000;
 
@@ -35,7 +35,7 @@ pub fn run(root: &Path, program: Program, path: &Path, folder: &Path, stop: &Sto
     std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     match program {
         Program::Etcd => {
-            let load = bench::build(root, &target_dir(root), "detcd-load", "load");
+            let load = release(root, "detcd-load", "load");
             let load = load.map_err(|Failure(text)| text)?;
             etcd(path, folder, &Generator { program: load, stop: stop.clone() })
         }
@@ -86,7 +86,7 @@ pub fn etcdsim(
     if !text.lines().any(|line| line.starts_with("transcript ")) {
         return Err(format!("`etcdsim {run}` ended with {status}: {}", last_line(&log)));
     }
-    // A failure is work too.
+    // A seed that fails still adds to the profile.
     if status.code() == Some(1) {
         println!("  a seed failed; to see it: cargo etcdsim {run}");
     }
