@@ -3,7 +3,7 @@ use crate::{
     Client, ResponseHeader,
     channel::Channel,
     error::Result,
-    types::{Extent, KeyRange, headers, key_ranges, prefix_end},
+    types::{Extent, KeyRange, prefix_end},
 };
 use detcd_proto::{authpb, etcdserverpb as pb};
 
@@ -152,90 +152,26 @@ impl AuthClient {
 
 /// The same calls on the whole client.
 impl Client {
-    pub async fn auth_enable(&mut self) -> Result<AuthEnableResponse> {
-        self.auth_client().auth_enable().await
-    }
-
-    pub async fn auth_disable(&mut self) -> Result<AuthDisableResponse> {
-        self.auth_client().auth_disable().await
-    }
-
-    pub async fn role_add(&mut self, name: impl Into<String>) -> Result<RoleAddResponse> {
-        self.auth_client().role_add(name).await
-    }
-
-    pub async fn role_delete(&mut self, name: impl Into<String>) -> Result<RoleDeleteResponse> {
-        self.auth_client().role_delete(name).await
-    }
-
-    pub async fn role_get(&mut self, name: impl Into<String>) -> Result<RoleGetResponse> {
-        self.auth_client().role_get(name).await
-    }
-
-    pub async fn role_list(&mut self) -> Result<RoleListResponse> {
-        self.auth_client().role_list().await
-    }
-
-    pub async fn role_grant_permission(
-        &mut self,
-        name: impl Into<String>,
-        perm: Permission,
-    ) -> Result<RoleGrantPermissionResponse> {
-        self.auth_client().role_grant_permission(name, perm).await
-    }
-
-    pub async fn role_revoke_permission(
-        &mut self,
-        name: impl Into<String>,
-        key: impl Into<Vec<u8>>,
-        options: Option<RoleRevokePermissionOptions>,
-    ) -> Result<RoleRevokePermissionResponse> {
-        self.auth_client().role_revoke_permission(name, key, options).await
-    }
-
-    pub async fn user_add(
-        &mut self,
-        name: impl Into<String>,
-        password: impl Into<String>,
-        options: Option<UserAddOptions>,
-    ) -> Result<UserAddResponse> {
-        self.auth_client().user_add(name, password, options).await
-    }
-
-    pub async fn user_get(&mut self, name: impl Into<String>) -> Result<UserGetResponse> {
-        self.auth_client().user_get(name).await
-    }
-
-    pub async fn user_list(&mut self) -> Result<UserListResponse> {
-        self.auth_client().user_list().await
-    }
-
-    pub async fn user_delete(&mut self, name: impl Into<String>) -> Result<UserDeleteResponse> {
-        self.auth_client().user_delete(name).await
-    }
-
-    pub async fn user_change_password(
-        &mut self,
-        name: impl Into<String>,
-        password: impl Into<String>,
-    ) -> Result<UserChangePasswordResponse> {
-        self.auth_client().user_change_password(name, password).await
-    }
-
-    pub async fn user_grant_role(
-        &mut self,
-        user: impl Into<String>,
-        role: impl Into<String>,
-    ) -> Result<UserGrantRoleResponse> {
-        self.auth_client().user_grant_role(user, role).await
-    }
-
-    pub async fn user_revoke_role(
-        &mut self,
-        user: impl Into<String>,
-        role: impl Into<String>,
-    ) -> Result<UserRevokeRoleResponse> {
-        self.auth_client().user_revoke_role(user, role).await
+    forwarded! { auth_client:
+        auth_enable() -> AuthEnableResponse;
+        auth_disable() -> AuthDisableResponse;
+        role_add(name: impl Into<String>) -> RoleAddResponse;
+        role_delete(name: impl Into<String>) -> RoleDeleteResponse;
+        role_get(name: impl Into<String>) -> RoleGetResponse;
+        role_list() -> RoleListResponse;
+        role_grant_permission(name: impl Into<String>, perm: Permission) -> RoleGrantPermissionResponse;
+        role_revoke_permission(
+            name: impl Into<String>, key: impl Into<Vec<u8>>, options: Option<RoleRevokePermissionOptions>
+        ) -> RoleRevokePermissionResponse;
+        user_add(name: impl Into<String>, password: impl Into<String>, options: Option<UserAddOptions>)
+            -> UserAddResponse;
+        user_get(name: impl Into<String>) -> UserGetResponse;
+        user_list() -> UserListResponse;
+        user_delete(name: impl Into<String>) -> UserDeleteResponse;
+        user_change_password(name: impl Into<String>, password: impl Into<String>)
+            -> UserChangePasswordResponse;
+        user_grant_role(user: impl Into<String>, role: impl Into<String>) -> UserGrantRoleResponse;
+        user_revoke_role(user: impl Into<String>, role: impl Into<String>) -> UserRevokeRoleResponse;
     }
 }
 
@@ -287,31 +223,13 @@ impl Permission {
         &self.key
     }
 
-    pub fn key_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(&self.key)?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the key must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn key_str_unchecked(&self) -> &str {
-        std::str::from_utf8(&self.key).expect("the caller promises that the key is UTF-8")
-    }
+    text_getters!(key => key_str, key_str_unchecked; "key");
 
     pub fn range_end(&self) -> &[u8] {
         &self.range_end
     }
 
-    pub fn range_end_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(&self.range_end)?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the end must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn range_end_str_unchecked(&self) -> &str {
-        std::str::from_utf8(&self.range_end).expect("the caller promises that the end is UTF-8")
-    }
+    text_getters!(range_end => range_end_str, range_end_str_unchecked; "end");
 
     /// The number of a [`PermissionType`].
     pub const fn get_type(&self) -> i32 {
@@ -376,72 +294,34 @@ impl UserAddOptions {
         UserAddOptions { no_password: false }
     }
 
-    /// The user can log in by certificate only.
-    pub const fn with_no_pwd(mut self) -> Self {
-        self.no_password = true;
-        self
+    setters! {
+        /// The user can log in by certificate only.
+        with_no_pwd(): no_password = true;
     }
-}
-
-/// Defines responses with a header and these fields.
-macro_rules! responses {
-    ($($response:ident { $($field:ident: $of:ty),* })*) => {$(
-        #[derive(Debug, Clone)]
-        pub struct $response {
-            header: Option<ResponseHeader>,
-            $($field: $of,)*
-        }
-
-        headers!($response);
-    )*};
 }
 
 responses! {
     AuthEnableResponse {}
     AuthDisableResponse {}
-    AuthenticateResponse { token: String }
+    AuthenticateResponse { borrowed token: String as &str }
     RoleAddResponse {}
     RoleDeleteResponse {}
-    RoleGetResponse { permissions: Vec<Permission> }
-    RoleListResponse { roles: Vec<String> }
+    RoleGetResponse { private permissions: Vec<Permission> }
+    RoleListResponse { borrowed roles: Vec<String> as &[String] }
     RoleGrantPermissionResponse {}
     RoleRevokePermissionResponse {}
     UserAddResponse {}
-    UserGetResponse { roles: Vec<String> }
-    UserListResponse { users: Vec<String> }
+    UserGetResponse { borrowed roles: Vec<String> as &[String] }
+    UserListResponse { borrowed users: Vec<String> as &[String] }
     UserDeleteResponse {}
     UserChangePasswordResponse {}
     UserGrantRoleResponse {}
     UserRevokeRoleResponse {}
 }
 
-impl AuthenticateResponse {
-    pub fn token(&self) -> &str {
-        &self.token
-    }
-}
-
 impl RoleGetResponse {
     pub fn permissions(&self) -> Vec<Permission> {
         self.permissions.clone()
-    }
-}
-
-impl RoleListResponse {
-    pub fn roles(&self) -> &[String] {
-        &self.roles
-    }
-}
-
-impl UserGetResponse {
-    pub fn roles(&self) -> &[String] {
-        &self.roles
-    }
-}
-
-impl UserListResponse {
-    pub fn users(&self) -> &[String] {
-        &self.users
     }
 }
 

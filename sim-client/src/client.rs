@@ -77,27 +77,25 @@ impl Client {
 
     /// Logs in again with the user of the options, if there is one.
     pub async fn refresh_token(&self) -> Result<()> {
-        let caller = match self.options.user.clone() {
-            Some((name, password)) => self.log_in(name, password).await?,
-            None => Caller::default(),
-        };
-        self.channel.set_caller(caller);
-        Ok(())
+        self.log_in(self.options.user.clone()).await
     }
 
     pub async fn update_user(&mut self, user: Option<(String, String)>) -> Result<()> {
-        let caller = match user.clone() {
-            Some((name, password)) => self.log_in(name, password).await?,
-            None => Caller::default(),
-        };
-        self.channel.set_caller(caller);
+        self.log_in(user.clone()).await?;
         self.options.user = user;
         Ok(())
     }
 
-    async fn log_in(&self, name: String, password: String) -> Result<Caller> {
-        let response = self.auth_client().authenticate(name, password).await?;
-        Ok(Caller::with_token(response.token()))
+    /// Sets the token of all later calls. Without a user, they carry none.
+    async fn log_in(&self, user: Option<(String, String)>) -> Result<()> {
+        let caller = match user {
+            Some((name, password)) => {
+                Caller::with_token(self.auth_client().authenticate(name, password).await?.token())
+            }
+            None => Caller::default(),
+        };
+        self.channel.set_caller(caller);
+        Ok(())
     }
 
     pub fn kv_client(&self) -> KvClient {
@@ -132,147 +130,52 @@ impl Client {
         MaintenanceClient::new(self.channel.clone())
     }
 
-    pub async fn put(
-        &mut self,
-        key: impl Into<Vec<u8>>,
-        value: impl Into<Vec<u8>>,
-        options: Option<PutOptions>,
-    ) -> Result<PutResponse> {
-        self.kv_client().put(key, value, options).await
+    forwarded! { kv_client:
+        put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, options: Option<PutOptions>) -> PutResponse;
+        get(key: impl Into<Vec<u8>>, options: Option<GetOptions>) -> GetResponse;
+        delete(key: impl Into<Vec<u8>>, options: Option<DeleteOptions>) -> DeleteResponse;
+        compact(revision: i64, options: Option<CompactionOptions>) -> CompactionResponse;
+        txn(txn: Txn) -> TxnResponse;
     }
 
-    pub async fn get(&mut self, key: impl Into<Vec<u8>>, options: Option<GetOptions>) -> Result<GetResponse> {
-        self.kv_client().get(key, options).await
+    forwarded! { watch_client:
+        watch(key: impl Into<Vec<u8>>, options: Option<WatchOptions>) -> WatchStream;
     }
 
-    pub async fn delete(
-        &mut self,
-        key: impl Into<Vec<u8>>,
-        options: Option<DeleteOptions>,
-    ) -> Result<DeleteResponse> {
-        self.kv_client().delete(key, options).await
+    forwarded! { lease_client:
+        lease_grant as grant(ttl: i64, options: Option<LeaseGrantOptions>) -> LeaseGrantResponse;
+        lease_revoke as revoke(id: i64) -> LeaseRevokeResponse;
+        lease_keep_alive as keep_alive(id: i64) -> (LeaseKeeper, LeaseKeepAliveStream);
+        lease_time_to_live as time_to_live(id: i64, options: Option<LeaseTimeToLiveOptions>)
+            -> LeaseTimeToLiveResponse;
+        leases() -> LeaseLeasesResponse;
     }
 
-    pub async fn compact(
-        &mut self,
-        revision: i64,
-        options: Option<CompactionOptions>,
-    ) -> Result<CompactionResponse> {
-        self.kv_client().compact(revision, options).await
+    forwarded! { lock_client:
+        lock(name: impl Into<Vec<u8>>, options: Option<LockOptions>) -> LockResponse;
+        unlock(key: impl Into<Vec<u8>>) -> UnlockResponse;
     }
 
-    pub async fn txn(&mut self, txn: Txn) -> Result<TxnResponse> {
-        self.kv_client().txn(txn).await
+    forwarded! { election_client:
+        campaign(name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, lease: i64) -> CampaignResponse;
+        proclaim(value: impl Into<Vec<u8>>, options: Option<ProclaimOptions>) -> ProclaimResponse;
+        leader(name: impl Into<Vec<u8>>) -> LeaderResponse;
+        observe(name: impl Into<Vec<u8>>) -> ObserveStream;
+        resign(option: Option<ResignOptions>) -> ResignResponse;
     }
 
-    pub async fn watch(
-        &mut self,
-        key: impl Into<Vec<u8>>,
-        options: Option<WatchOptions>,
-    ) -> Result<WatchStream> {
-        self.watch_client().watch(key, options).await
+    forwarded! { maintenance_client:
+        alarm(alarm_action: AlarmAction, alarm_type: AlarmType, options: Option<AlarmOptions>)
+            -> AlarmResponse;
+        hash() -> HashResponse;
+        hash_kv(revision: i64) -> HashKvResponse;
+        status() -> StatusResponse;
+        defragment() -> DefragmentResponse;
+        move_leader(target_id: u64) -> MoveLeaderResponse;
     }
 
-    pub async fn lease_grant(
-        &mut self,
-        ttl: i64,
-        options: Option<LeaseGrantOptions>,
-    ) -> Result<LeaseGrantResponse> {
-        self.lease_client().grant(ttl, options).await
-    }
-
-    pub async fn lease_revoke(&mut self, id: i64) -> Result<LeaseRevokeResponse> {
-        self.lease_client().revoke(id).await
-    }
-
-    pub async fn lease_keep_alive(&mut self, id: i64) -> Result<(LeaseKeeper, LeaseKeepAliveStream)> {
-        self.lease_client().keep_alive(id).await
-    }
-
-    pub async fn lease_time_to_live(
-        &mut self,
-        id: i64,
-        options: Option<LeaseTimeToLiveOptions>,
-    ) -> Result<LeaseTimeToLiveResponse> {
-        self.lease_client().time_to_live(id, options).await
-    }
-
-    pub async fn leases(&mut self) -> Result<LeaseLeasesResponse> {
-        self.lease_client().leases().await
-    }
-
-    pub async fn lock(
-        &mut self,
-        name: impl Into<Vec<u8>>,
-        options: Option<LockOptions>,
-    ) -> Result<LockResponse> {
-        self.lock_client().lock(name, options).await
-    }
-
-    pub async fn unlock(&mut self, key: impl Into<Vec<u8>>) -> Result<UnlockResponse> {
-        self.lock_client().unlock(key).await
-    }
-
-    pub async fn campaign(
-        &mut self,
-        name: impl Into<Vec<u8>>,
-        value: impl Into<Vec<u8>>,
-        lease: i64,
-    ) -> Result<CampaignResponse> {
-        self.election_client().campaign(name, value, lease).await
-    }
-
-    pub async fn proclaim(
-        &mut self,
-        value: impl Into<Vec<u8>>,
-        options: Option<ProclaimOptions>,
-    ) -> Result<ProclaimResponse> {
-        self.election_client().proclaim(value, options).await
-    }
-
-    pub async fn leader(&mut self, name: impl Into<Vec<u8>>) -> Result<LeaderResponse> {
-        self.election_client().leader(name).await
-    }
-
-    pub async fn observe(&mut self, name: impl Into<Vec<u8>>) -> Result<ObserveStream> {
-        self.election_client().observe(name).await
-    }
-
-    pub async fn resign(&mut self, option: Option<ResignOptions>) -> Result<ResignResponse> {
-        self.election_client().resign(option).await
-    }
-
-    pub async fn alarm(
-        &mut self,
-        alarm_action: AlarmAction,
-        alarm_type: AlarmType,
-        options: Option<AlarmOptions>,
-    ) -> Result<AlarmResponse> {
-        self.maintenance_client().alarm(alarm_action, alarm_type, options).await
-    }
-
-    pub async fn hash(&mut self) -> Result<HashResponse> {
-        self.maintenance_client().hash().await
-    }
-
-    pub async fn hash_kv(&mut self, revision: i64) -> Result<HashKvResponse> {
-        self.maintenance_client().hash_kv(revision).await
-    }
-
-    pub async fn status(&mut self) -> Result<StatusResponse> {
-        self.maintenance_client().status().await
-    }
-
-    pub async fn defragment(&mut self) -> Result<DefragmentResponse> {
-        self.maintenance_client().defragment().await
-    }
-
-    pub async fn move_leader(&mut self, target_id: u64) -> Result<MoveLeaderResponse> {
-        self.maintenance_client().move_leader(target_id).await
-    }
-
-    pub async fn member_list(&mut self) -> Result<MemberListResponse> {
-        self.cluster_client().member_list().await
+    forwarded! { cluster_client:
+        member_list() -> MemberListResponse;
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{
     channel::{Channel, Incoming, Responses},
     error::Result,
     line::Line,
-    types::{KeyValue, bytes, headers},
+    types::{KeyValue, bytes},
 };
 use bytes::Bytes;
 use detcd_core::ClientError;
@@ -90,6 +90,13 @@ async fn observe(
     }
 }
 
+responses! {
+    CampaignResponse { borrowed leader: Option<LeaderKey> as Option<&LeaderKey> }
+    ProclaimResponse {}
+    LeaderResponse { borrowed kv: Option<KeyValue> as Option<&KeyValue> }
+    ResignResponse {}
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct ProclaimOptions {
     leader: Option<LeaderKey>,
@@ -124,31 +131,10 @@ impl ResignOptions {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct CampaignResponse {
-    header: Option<ResponseHeader>,
-    leader: Option<LeaderKey>,
-}
-
 impl CampaignResponse {
-    pub fn leader(&self) -> Option<&LeaderKey> {
-        self.leader.as_ref()
-    }
-
     pub fn take_leader(&mut self) -> Option<LeaderKey> {
         self.leader.take()
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct ProclaimResponse {
-    header: Option<ResponseHeader>,
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaderResponse {
-    header: Option<ResponseHeader>,
-    kv: Option<KeyValue>,
 }
 
 impl LeaderResponse {
@@ -159,18 +145,9 @@ impl LeaderResponse {
         }
     }
 
-    pub fn kv(&self) -> Option<&KeyValue> {
-        self.kv.as_ref()
-    }
-
     pub fn take_kv(&mut self) -> Option<KeyValue> {
         self.kv.take()
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct ResignResponse {
-    header: Option<ResponseHeader>,
 }
 
 #[derive(Debug)]
@@ -212,14 +189,9 @@ impl LeaderKey {
         self
     }
 
-    pub const fn with_rev(mut self, rev: i64) -> Self {
-        self.0.rev = rev;
-        self
-    }
-
-    pub const fn with_lease(mut self, lease: i64) -> Self {
-        self.0.lease = lease;
-        self
+    setters! {
+        with_rev(rev: i64): 0.rev = rev;
+        with_lease(lease: i64): 0.lease = lease;
     }
 
     /// The name of the election.
@@ -227,31 +199,13 @@ impl LeaderKey {
         &self.0.name
     }
 
-    pub fn name_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(self.name())?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the name must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn name_str_unchecked(&self) -> &str {
-        std::str::from_utf8(self.name()).expect("the caller promises that the name is UTF-8")
-    }
+    text_getters!(name => name_str, name_str_unchecked; "name");
 
     pub fn key(&self) -> &[u8] {
         &self.0.key
     }
 
-    pub fn key_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(self.key())?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the key must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn key_str_unchecked(&self) -> &str {
-        std::str::from_utf8(self.key()).expect("the caller promises that the key is UTF-8")
-    }
+    text_getters!(key => key_str, key_str_unchecked; "key");
 
     /// The revision that created the key.
     pub const fn rev(&self) -> i64 {
@@ -268,5 +222,3 @@ impl Default for LeaderKey {
         LeaderKey::new()
     }
 }
-
-headers!(CampaignResponse, ProclaimResponse, LeaderResponse, ResignResponse);

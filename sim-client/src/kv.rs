@@ -4,7 +4,7 @@ use crate::{
     channel::Channel,
     error::Result,
     txn::{Txn, TxnResponse},
-    types::{KeyRange, KeyValue, bytes, headers, key_ranges, pairs},
+    types::{KeyRange, KeyValue, bytes, pairs},
 };
 use bytes::Bytes;
 use detcd_proto::etcdserverpb as pb;
@@ -77,6 +77,23 @@ impl KvClient {
     }
 }
 
+responses! {
+    PutResponse { borrowed prev_key: Option<KeyValue> as Option<&KeyValue> }
+    GetResponse {
+        borrowed kvs: Vec<KeyValue> as &[KeyValue],
+        /// Whether the limit left pairs out.
+        copied more: bool,
+        /// The number of keys in the range, whatever the limit.
+        copied count: i64,
+    }
+    DeleteResponse {
+        /// The number of deleted keys.
+        copied deleted: i64,
+        borrowed prev_kvs: Vec<KeyValue> as &[KeyValue],
+    }
+    CompactionResponse {}
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct PutOptions(pb::PutRequest);
 
@@ -92,39 +109,20 @@ impl PutOptions {
         })
     }
 
-    /// The key ends with this lease.
-    pub const fn with_lease(mut self, lease: i64) -> Self {
-        self.0.lease = lease;
-        self
-    }
-
-    /// Returns the pair as it was before.
-    pub const fn with_prev_key(mut self) -> Self {
-        self.0.prev_kv = true;
-        self
-    }
-
-    /// Keeps the value. The value of the request must be empty.
-    pub const fn with_ignore_value(mut self) -> Self {
-        self.0.ignore_value = true;
-        self
-    }
-
-    /// Keeps the lease.
-    pub const fn with_ignore_lease(mut self) -> Self {
-        self.0.ignore_lease = true;
-        self
+    setters! {
+        /// The key ends with this lease.
+        with_lease(lease: i64): 0.lease = lease;
+        /// Returns the pair as it was before.
+        with_prev_key(): 0.prev_kv = true;
+        /// Keeps the value. The value of the request must be empty.
+        with_ignore_value(): 0.ignore_value = true;
+        /// Keeps the lease.
+        with_ignore_lease(): 0.ignore_lease = true;
     }
 
     pub(crate) fn build(self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> pb::PutRequest {
         pb::PutRequest { key: bytes(key), value: bytes(value), ..self.0 }
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct PutResponse {
-    header: Option<ResponseHeader>,
-    prev_key: Option<KeyValue>,
 }
 
 impl PutResponse {
@@ -133,10 +131,6 @@ impl PutResponse {
             header: response.header.map(ResponseHeader::new),
             prev_key: response.prev_kv.map(KeyValue::new),
         }
-    }
-
-    pub fn prev_key(&self) -> Option<&KeyValue> {
-        self.prev_key.as_ref()
     }
 
     pub fn take_prev_key(&mut self) -> Option<KeyValue> {
@@ -172,16 +166,11 @@ impl GetOptions {
         }
     }
 
-    /// The maximum number of pairs; 0 for all.
-    pub const fn with_limit(mut self, limit: i64) -> Self {
-        self.request.limit = limit;
-        self
-    }
-
-    /// Reads the keys as of this revision; 0 for the latest.
-    pub const fn with_revision(mut self, revision: i64) -> Self {
-        self.request.revision = revision;
-        self
+    setters! {
+        /// The maximum number of pairs; 0 for all.
+        with_limit(limit: i64): request.limit = limit;
+        /// Reads the keys as of this revision; 0 for the latest.
+        with_revision(revision: i64): request.revision = revision;
     }
 
     pub fn with_sort(mut self, target: SortTarget, order: SortOrder) -> Self {
@@ -192,40 +181,15 @@ impl GetOptions {
         self
     }
 
-    /// The member answers from its own state, which may be old.
-    pub const fn with_serializable(mut self) -> Self {
-        self.request.serializable = true;
-        self
-    }
-
-    pub const fn with_keys_only(mut self) -> Self {
-        self.request.keys_only = true;
-        self
-    }
-
-    pub const fn with_count_only(mut self) -> Self {
-        self.request.count_only = true;
-        self
-    }
-
-    pub const fn with_min_mod_revision(mut self, revision: i64) -> Self {
-        self.request.min_mod_revision = revision;
-        self
-    }
-
-    pub const fn with_max_mod_revision(mut self, revision: i64) -> Self {
-        self.request.max_mod_revision = revision;
-        self
-    }
-
-    pub const fn with_min_create_revision(mut self, revision: i64) -> Self {
-        self.request.min_create_revision = revision;
-        self
-    }
-
-    pub const fn with_max_create_revision(mut self, revision: i64) -> Self {
-        self.request.max_create_revision = revision;
-        self
+    setters! {
+        /// The member answers from its own state, which may be old.
+        with_serializable(): request.serializable = true;
+        with_keys_only(): request.keys_only = true;
+        with_count_only(): request.count_only = true;
+        with_min_mod_revision(revision: i64): request.min_mod_revision = revision;
+        with_max_mod_revision(revision: i64): request.max_mod_revision = revision;
+        with_min_create_revision(revision: i64): request.min_create_revision = revision;
+        with_max_create_revision(revision: i64): request.max_create_revision = revision;
     }
 
     pub(crate) fn build(mut self, key: impl Into<Vec<u8>>) -> pb::RangeRequest {
@@ -233,14 +197,6 @@ impl GetOptions {
         let (key, range_end) = self.key_range.build();
         pb::RangeRequest { key, range_end, ..self.request }
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct GetResponse {
-    header: Option<ResponseHeader>,
-    kvs: Vec<KeyValue>,
-    more: bool,
-    count: i64,
 }
 
 impl GetResponse {
@@ -253,22 +209,8 @@ impl GetResponse {
         }
     }
 
-    pub fn kvs(&self) -> &[KeyValue] {
-        &self.kvs
-    }
-
     pub fn take_kvs(&mut self) -> Vec<KeyValue> {
         std::mem::take(&mut self.kvs)
-    }
-
-    /// Whether the limit left pairs out.
-    pub const fn more(&self) -> bool {
-        self.more
-    }
-
-    /// The number of keys in the range, whatever the limit.
-    pub const fn count(&self) -> i64 {
-        self.count
     }
 }
 
@@ -283,10 +225,9 @@ impl DeleteOptions {
         DeleteOptions { prev_kv: false, key_range: KeyRange::new() }
     }
 
-    /// Returns the deleted pairs.
-    pub const fn with_prev_key(mut self) -> Self {
-        self.prev_kv = true;
-        self
+    setters! {
+        /// Returns the deleted pairs.
+        with_prev_key(): prev_kv = true;
     }
 
     pub(crate) fn build(mut self, key: impl Into<Vec<u8>>) -> pb::DeleteRangeRequest {
@@ -296,13 +237,6 @@ impl DeleteOptions {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct DeleteResponse {
-    header: Option<ResponseHeader>,
-    deleted: i64,
-    prev_kvs: Vec<KeyValue>,
-}
-
 impl DeleteResponse {
     pub(crate) fn new(response: pb::DeleteRangeResponse) -> DeleteResponse {
         DeleteResponse {
@@ -310,15 +244,6 @@ impl DeleteResponse {
             deleted: response.deleted,
             prev_kvs: pairs(response.prev_kvs),
         }
-    }
-
-    /// The number of deleted keys.
-    pub const fn deleted(&self) -> i64 {
-        self.deleted
-    }
-
-    pub fn prev_kvs(&self) -> &[KeyValue] {
-        &self.prev_kvs
     }
 
     pub fn take_prev_kvs(&mut self) -> Vec<KeyValue> {
@@ -336,17 +261,10 @@ impl CompactionOptions {
         CompactionOptions { physical: false }
     }
 
-    /// Waits until the old revisions are removed.
-    pub const fn with_physical(mut self) -> Self {
-        self.physical = true;
-        self
+    setters! {
+        /// Waits until the old revisions are removed.
+        with_physical(): physical = true;
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct CompactionResponse {
-    header: Option<ResponseHeader>,
-}
-
-headers!(PutResponse, GetResponse, DeleteResponse, CompactionResponse);
 key_ranges!(GetOptions, DeleteOptions);

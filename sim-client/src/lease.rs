@@ -4,7 +4,6 @@ use crate::{
     channel::{Channel, Incoming, Responses},
     error::{Error, Result},
     line::{Ending, Line},
-    types::headers,
 };
 use detcd_core::ClientError;
 use detcd_driver::Node;
@@ -95,6 +94,29 @@ async fn renew(
     Ok(())
 }
 
+responses! {
+    LeaseGrantResponse {
+        copied id: i64,
+        /// The granted time, in seconds.
+        copied ttl: i64,
+        borrowed error: String as &str,
+    }
+    LeaseRevokeResponse {}
+    LeaseKeepAliveResponse {
+        copied id: i64,
+        /// The remaining time, in seconds; 0 if the lease has ended.
+        copied ttl: i64,
+    }
+    LeaseTimeToLiveResponse {
+        copied id: i64,
+        /// The remaining time, in seconds; −1 if the lease has ended.
+        copied ttl: i64,
+        copied granted_ttl: i64,
+        borrowed keys: Vec<Vec<u8>> as &[Vec<u8>],
+    }
+    LeaseLeasesResponse { borrowed leases: Vec<LeaseStatus> as &[LeaseStatus] }
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct LeaseGrantOptions {
     id: i64,
@@ -105,61 +127,16 @@ impl LeaseGrantOptions {
         LeaseGrantOptions { id: 0 }
     }
 
-    /// The id of the lease; without it, the member chooses one.
-    pub const fn with_id(mut self, id: i64) -> Self {
-        self.id = id;
-        self
+    setters! {
+        /// The id of the lease; without it, the member chooses one.
+        with_id(id: i64): id = id;
     }
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaseGrantResponse {
-    header: Option<ResponseHeader>,
-    id: i64,
-    ttl: i64,
-    error: String,
-}
-
-impl LeaseGrantResponse {
-    /// The granted time, in seconds.
-    pub const fn ttl(&self) -> i64 {
-        self.ttl
-    }
-
-    pub const fn id(&self) -> i64 {
-        self.id
-    }
-
-    pub fn error(&self) -> &str {
-        &self.error
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaseRevokeResponse {
-    header: Option<ResponseHeader>,
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaseKeepAliveResponse {
-    header: Option<ResponseHeader>,
-    id: i64,
-    ttl: i64,
 }
 
 impl LeaseKeepAliveResponse {
     fn new(response: pb::LeaseKeepAliveResponse) -> LeaseKeepAliveResponse {
         let pb::LeaseKeepAliveResponse { header, id, ttl } = response;
         LeaseKeepAliveResponse { header: header.map(ResponseHeader::new), id, ttl }
-    }
-
-    /// The remaining time, in seconds; 0 if the lease has ended.
-    pub const fn ttl(&self) -> i64 {
-        self.ttl
-    }
-
-    pub const fn id(&self) -> i64 {
-        self.id
     }
 }
 
@@ -173,50 +150,9 @@ impl LeaseTimeToLiveOptions {
         LeaseTimeToLiveOptions { keys: false }
     }
 
-    /// Lists the keys of the lease.
-    pub const fn with_keys(mut self) -> Self {
-        self.keys = true;
-        self
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaseTimeToLiveResponse {
-    header: Option<ResponseHeader>,
-    id: i64,
-    ttl: i64,
-    granted_ttl: i64,
-    keys: Vec<Vec<u8>>,
-}
-
-impl LeaseTimeToLiveResponse {
-    /// The remaining time, in seconds; −1 if the lease has ended.
-    pub const fn ttl(&self) -> i64 {
-        self.ttl
-    }
-
-    pub const fn id(&self) -> i64 {
-        self.id
-    }
-
-    pub const fn granted_ttl(&self) -> i64 {
-        self.granted_ttl
-    }
-
-    pub fn keys(&self) -> &[Vec<u8>] {
-        &self.keys
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct LeaseLeasesResponse {
-    header: Option<ResponseHeader>,
-    leases: Vec<LeaseStatus>,
-}
-
-impl LeaseLeasesResponse {
-    pub fn leases(&self) -> &[LeaseStatus] {
-        &self.leases
+    setters! {
+        /// Lists the keys of the lease.
+        with_keys(): keys = true;
     }
 }
 
@@ -277,11 +213,3 @@ impl Stream for LeaseKeepAliveStream {
         self.responses.poll_next(cx).map(|next| next.map(|it| Ok(LeaseKeepAliveResponse::new(it?))))
     }
 }
-
-headers!(
-    LeaseGrantResponse,
-    LeaseRevokeResponse,
-    LeaseKeepAliveResponse,
-    LeaseTimeToLiveResponse,
-    LeaseLeasesResponse,
-);

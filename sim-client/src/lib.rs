@@ -39,6 +39,9 @@
 //! - The calls that change members, snapshots, and the clients for key prefixes are missing.
 //! - TLS and raw channels are missing. URLs are those of the simulation's members.
 
+#[macro_use]
+mod macros;
+
 mod auth;
 mod channel;
 mod client;

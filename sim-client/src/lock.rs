@@ -1,10 +1,5 @@
 //! The Lock service.
-use crate::{
-    ResponseHeader,
-    channel::Channel,
-    error::Result,
-    types::{bytes, headers},
-};
+use crate::{ResponseHeader, channel::Channel, error::Result, types::bytes};
 use detcd_proto::v3lockpb as pb;
 
 #[derive(Clone)]
@@ -36,6 +31,13 @@ impl LockClient {
     }
 }
 
+responses! {
+    #[derive(Default)]
+    LockResponse { borrowed key: Vec<u8> as &[u8] }
+    #[derive(Default)]
+    UnlockResponse {}
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct LockOptions {
     lease: i64,
@@ -46,28 +48,8 @@ impl LockOptions {
         LockOptions { lease: 0 }
     }
 
-    /// The lock ends with this lease. Without it, the member grants one of a minute.
-    pub const fn with_lease(mut self, lease: i64) -> Self {
-        self.lease = lease;
-        self
+    setters! {
+        /// The lock ends with this lease. Without it, the member grants one of a minute.
+        with_lease(lease: i64): lease = lease;
     }
 }
-
-#[derive(Debug, Default, Clone)]
-pub struct LockResponse {
-    header: Option<ResponseHeader>,
-    key: Vec<u8>,
-}
-
-impl LockResponse {
-    pub fn key(&self) -> &[u8] {
-        &self.key
-    }
-}
-
-#[derive(Debug, Default, Clone)]
-pub struct UnlockResponse {
-    header: Option<ResponseHeader>,
-}
-
-headers!(LockResponse, UnlockResponse);

@@ -1,5 +1,5 @@
 //! The Cluster and Maintenance services, as far as they do not change the members.
-use crate::{ResponseHeader, channel::Channel, error::Result, types::headers};
+use crate::{ResponseHeader, channel::Channel, error::Result};
 use detcd_proto::etcdserverpb as pb;
 
 pub use detcd_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
@@ -25,16 +25,18 @@ impl ClusterClient {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct MemberListResponse {
-    header: Option<ResponseHeader>,
-    members: Vec<Member>,
-}
-
-impl MemberListResponse {
-    pub fn members(&self) -> &[Member] {
-        &self.members
+responses! {
+    MemberListResponse { borrowed members: Vec<Member> as &[Member] }
+    StatusResponse { private status: pb::StatusResponse }
+    AlarmResponse { borrowed alarms: Vec<AlarmMember> as &[AlarmMember] }
+    HashResponse { copied hash: u32 }
+    HashKvResponse {
+        copied hash: u32,
+        /// The revision of the last compaction.
+        copied compact_version: i64,
     }
+    MoveLeaderResponse {}
+    DefragmentResponse {}
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -126,12 +128,6 @@ impl MaintenanceClient {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct StatusResponse {
-    header: Option<ResponseHeader>,
-    status: pb::StatusResponse,
-}
-
 impl StatusResponse {
     pub fn version(&self) -> &str {
         &self.status.version
@@ -186,18 +182,6 @@ impl AlarmOptions {
     }
 }
 
-#[derive(Debug, Clone)]
-pub struct AlarmResponse {
-    header: Option<ResponseHeader>,
-    alarms: Vec<AlarmMember>,
-}
-
-impl AlarmResponse {
-    pub fn alarms(&self) -> &[AlarmMember] {
-        &self.alarms
-    }
-}
-
 /// An alarm, with the member that raised it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmMember {
@@ -214,53 +198,3 @@ impl AlarmMember {
         self.alarm
     }
 }
-
-#[derive(Debug, Clone)]
-pub struct HashResponse {
-    header: Option<ResponseHeader>,
-    hash: u32,
-}
-
-impl HashResponse {
-    pub fn hash(&self) -> u32 {
-        self.hash
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct HashKvResponse {
-    header: Option<ResponseHeader>,
-    hash: u32,
-    compact_version: i64,
-}
-
-impl HashKvResponse {
-    pub fn hash(&self) -> u32 {
-        self.hash
-    }
-
-    /// The revision of the last compaction.
-    pub fn compact_version(&self) -> i64 {
-        self.compact_version
-    }
-}
-
-#[derive(Debug, Clone)]
-pub struct MoveLeaderResponse {
-    header: Option<ResponseHeader>,
-}
-
-#[derive(Debug, Clone)]
-pub struct DefragmentResponse {
-    header: Option<ResponseHeader>,
-}
-
-headers!(
-    MemberListResponse,
-    StatusResponse,
-    AlarmResponse,
-    HashResponse,
-    HashKvResponse,
-    MoveLeaderResponse,
-    DefragmentResponse,
-);

@@ -2,7 +2,7 @@
 use crate::{
     ResponseHeader,
     kv::{DeleteOptions, DeleteResponse, GetOptions, GetResponse, PutOptions, PutResponse},
-    types::{bytes, headers, prefix_end},
+    types::{bytes, prefix_end},
 };
 use detcd_proto::etcdserverpb::{
     self as pb,
@@ -152,11 +152,12 @@ pub enum TxnOpResponse {
     Txn(TxnResponse),
 }
 
-#[derive(Debug, Clone)]
-pub struct TxnResponse {
-    header: Option<ResponseHeader>,
-    succeeded: bool,
-    responses: Vec<TxnOpResponse>,
+responses! {
+    TxnResponse {
+        /// Whether the comparisons held.
+        copied succeeded: bool,
+        private responses: Vec<TxnOpResponse>,
+    }
 }
 
 impl TxnResponse {
@@ -175,15 +176,8 @@ impl TxnResponse {
         }
     }
 
-    /// Whether the comparisons held.
-    pub const fn succeeded(&self) -> bool {
-        self.succeeded
-    }
-
     /// The results, in the order of the operations.
     pub fn op_responses(&self) -> Vec<TxnOpResponse> {
         self.responses.clone()
     }
 }
-
-headers!(TxnResponse);

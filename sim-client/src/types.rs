@@ -1,5 +1,5 @@
 //! Parts that several services share: headers, pairs, and intervals of keys.
-use crate::error::Result;
+
 use bytes::Bytes;
 use detcd_proto::{etcdserverpb as pb, mvccpb};
 
@@ -28,22 +28,6 @@ impl ResponseHeader {
     }
 }
 
-/// Gives responses the two methods for their header, which every response has.
-macro_rules! headers {
-    ($($response:ident),* $(,)?) => {$(
-        impl $response {
-            pub fn header(&self) -> Option<&$crate::ResponseHeader> {
-                self.header.as_ref()
-            }
-
-            pub fn take_header(&mut self) -> Option<$crate::ResponseHeader> {
-                self.header.take()
-            }
-        }
-    )*};
-}
-pub(crate) use headers;
-
 #[derive(Debug, Clone)]
 pub struct KeyValue(mvccpb::KeyValue);
 
@@ -56,31 +40,13 @@ impl KeyValue {
         &self.0.key
     }
 
-    pub fn key_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(self.key())?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the key must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn key_str_unchecked(&self) -> &str {
-        std::str::from_utf8(self.key()).expect("the caller promises that the key is UTF-8")
-    }
+    text_getters!(key => key_str, key_str_unchecked; "key");
 
     pub fn value(&self) -> &[u8] {
         &self.0.value
     }
 
-    pub fn value_str(&self) -> Result<&str> {
-        Ok(std::str::from_utf8(self.value())?)
-    }
-
-    /// # Safety
-    /// As in etcd-client, the value must be UTF-8. This is checked here.
-    #[allow(unsafe_code, reason = "the signature of etcd-client")]
-    pub unsafe fn value_str_unchecked(&self) -> &str {
-        std::str::from_utf8(self.value()).expect("the caller promises that the value is UTF-8")
-    }
+    text_getters!(value => value_str, value_str_unchecked; "value");
 
     pub fn into_key_value(self) -> (Vec<u8>, Vec<u8>) {
         (self.0.key.into(), self.0.value.into())
@@ -160,37 +126,6 @@ impl KeyRange {
         (key.into(), end.into())
     }
 }
-
-/// Gives the options of a request the methods that select its keys.
-macro_rules! key_ranges {
-    ($($options:ident),* $(,)?) => {$(
-        impl $options {
-            /// All keys from the key up to this one, which does not belong to them.
-            pub fn with_range(mut self, end_key: impl Into<Vec<u8>>) -> Self {
-                self.key_range.extent = $crate::types::Extent::Until(end_key.into());
-                self
-            }
-
-            /// The key and all that follow it.
-            pub fn with_from_key(mut self) -> Self {
-                self.key_range.extent = $crate::types::Extent::FromKey;
-                self
-            }
-
-            /// All keys that begin with the key.
-            pub fn with_prefix(mut self) -> Self {
-                self.key_range.extent = $crate::types::Extent::Prefix;
-                self
-            }
-
-            pub fn with_all_keys(mut self) -> Self {
-                self.key_range.extent = $crate::types::Extent::All;
-                self
-            }
-        }
-    )*};
-}
-pub(crate) use key_ranges;
 
 #[cfg(test)]
 mod tests {

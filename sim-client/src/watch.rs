@@ -4,7 +4,7 @@ use crate::{
     channel::{Channel, Incoming, Responses},
     error::{Error, Result},
     line::{Ending, Line, first},
-    types::{KeyRange, KeyValue, headers, key_ranges},
+    types::{KeyRange, KeyValue},
 };
 use detcd_core::ClientError;
 use detcd_driver::{WatchReplies, WatchRequests};
@@ -92,6 +92,18 @@ async fn answer(
     }
 }
 
+responses! {
+    WatchResponse {
+        copied watch_id: i64,
+        copied created: bool,
+        copied canceled: bool,
+        /// The revision up to which the keyspace is compacted, if that cancelled the watch.
+        copied compact_revision: i64,
+        borrowed cancel_reason: String as &str,
+        borrowed events: Vec<Event> as &[Event],
+    }
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct WatchOptions {
     request: pb::WatchCreateRequest,
@@ -120,16 +132,11 @@ impl WatchOptions {
         self
     }
 
-    /// Begins with the changes of this revision; 0 for changes from now on.
-    pub const fn with_start_revision(mut self, revision: i64) -> Self {
-        self.request.start_revision = revision;
-        self
-    }
-
-    /// The member reports its revision now and then if nothing changes.
-    pub const fn with_progress_notify(mut self) -> Self {
-        self.request.progress_notify = true;
-        self
+    setters! {
+        /// Begins with the changes of this revision; 0 for changes from now on.
+        with_start_revision(revision: i64): request.start_revision = revision;
+        /// The member reports its revision now and then if nothing changes.
+        with_progress_notify(): request.progress_notify = true;
     }
 
     pub fn with_filters(mut self, filters: impl Into<Vec<WatchFilterType>>) -> Self {
@@ -137,22 +144,13 @@ impl WatchOptions {
         self
     }
 
-    /// Events hold the pair as it was before.
-    pub const fn with_prev_key(mut self) -> Self {
-        self.request.prev_kv = true;
-        self
-    }
-
-    /// The id of the watch; without it, the member chooses one.
-    pub const fn with_watch_id(mut self, watch_id: i64) -> Self {
-        self.request.watch_id = watch_id;
-        self
-    }
-
-    /// The member may split large responses.
-    pub const fn with_fragment(mut self) -> Self {
-        self.request.fragment = true;
-        self
+    setters! {
+        /// Events hold the pair as it was before.
+        with_prev_key(): request.prev_kv = true;
+        /// The id of the watch; without it, the member chooses one.
+        with_watch_id(watch_id: i64): request.watch_id = watch_id;
+        /// The member may split large responses.
+        with_fragment(): request.fragment = true;
     }
 
     fn build(self) -> pb::WatchCreateRequest {
@@ -169,17 +167,6 @@ pub enum WatchFilterType {
     NoDelete = 1,
 }
 
-#[derive(Debug, Clone)]
-pub struct WatchResponse {
-    header: Option<ResponseHeader>,
-    watch_id: i64,
-    created: bool,
-    canceled: bool,
-    compact_revision: i64,
-    cancel_reason: String,
-    events: Vec<Event>,
-}
-
 impl WatchResponse {
     fn new(response: pb::WatchResponse) -> WatchResponse {
         WatchResponse {
@@ -191,31 +178,6 @@ impl WatchResponse {
             cancel_reason: response.cancel_reason,
             events: response.events.into_iter().map(Event::new).collect(),
         }
-    }
-
-    pub const fn watch_id(&self) -> i64 {
-        self.watch_id
-    }
-
-    pub const fn created(&self) -> bool {
-        self.created
-    }
-
-    pub const fn canceled(&self) -> bool {
-        self.canceled
-    }
-
-    /// The revision up to which the keyspace is compacted, if that cancelled the watch.
-    pub const fn compact_revision(&self) -> i64 {
-        self.compact_revision
-    }
-
-    pub fn cancel_reason(&self) -> &str {
-        &self.cancel_reason
-    }
-
-    pub fn events(&self) -> &[Event] {
-        &self.events
     }
 }
 
@@ -338,5 +300,4 @@ impl Stream for WatchStream {
     }
 }
 
-headers!(WatchResponse);
 key_ranges!(WatchOptions);
