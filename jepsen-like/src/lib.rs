@@ -57,5 +57,6 @@ pub mod check;
 pub mod formats;
 pub mod history;
 pub mod model;
+mod old_names;
 pub mod report;
 pub mod subject;

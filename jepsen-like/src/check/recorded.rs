@@ -5,7 +5,7 @@
 //! for single replies are in [`super::watch`].
 //!
 //! ```
-//! use detcd_jepsen_like::{check::{self, etcd::Options}, history::{Event, History, KeyValue, Outcome, PutResponse, Request, Response, Told, Watch, WatchReply}};
+//! use detcd_jepsen_like::{check::{self, etcd::Options}, history::{Event, History, KeyValue, Outcome, PutResponse, Request, Response, Watch, WatchPayload, WatchReply}};
 //!
 //! let mut history = History::new();
 //! for revision in 2..5 {
@@ -15,7 +15,7 @@
 //! }
 //! let event = |revision| {
 //!     let kv = KeyValue { key: "a".into(), value: "x".into(), create_revision: 2, mod_revision: revision, version: revision - 1, lease: 0 };
-//!     let told = Told::Events(vec![Event::put(kv, None)]);
+//!     let told = WatchPayload::Events(vec![Event::put(kv, None)]);
 //!     WatchReply { at: 100, revision, told }
 //! };
 //! history.watch(Watch { client: 7, key: "a".into(), start_revision: 2, replies: vec![event(2), event(4)], ..Watch::default() });
@@ -31,7 +31,8 @@ use super::{
     watch::{Filter, Position, ReplyError, is_pair, is_previous},
 };
 use crate::history::{
-    Change, Event, History, KeyValue, Outcome, Request, Response, Told, Watch, WatchReply, text::escape,
+    Change, Event, History, KeyValue, Outcome, Request, Response, Watch, WatchPayload, WatchReply,
+    text::escape,
 };
 
 pub(super) fn report(history: &History, options: &Options) -> Report {
@@ -130,8 +131,8 @@ fn add_events(history: &History, now: u64, all: &mut History) {
 
 fn events(reply: &WatchReply) -> &[Event] {
     match &reply.told {
-        Told::Events(events) => events,
-        Told::Created | Told::Progress | Told::Cancelled(_) => &[],
+        WatchPayload::Events(events) => events,
+        WatchPayload::Created | WatchPayload::Progress | WatchPayload::Cancelled(_) => &[],
     }
 }
 
@@ -211,20 +212,20 @@ impl Checker<'_> {
     fn reply(&mut self, reply: &WatchReply) -> Result<(), String> {
         let from = self.position.next;
         match &reply.told {
-            Told::Created if from == 0 => self.position.next = reply.revision + 1,
-            Told::Progress => {
+            WatchPayload::Created if from == 0 => self.position.next = reply.revision + 1,
+            WatchPayload::Progress => {
                 self.position.progress(reply.revision).map_err(sentence)?;
                 if from > 0 {
                     self.compare(from, reply.revision, &[])?;
                 }
             }
-            Told::Events(events) => {
+            WatchPayload::Events(events) => {
                 let (Some(first), Some(last)) = (events.first(), events.last()) else { return Ok(()) };
                 self.position.events(&self.filter, reply.revision, false, events).map_err(sentence)?;
                 let from = if from > 0 { from } else { first.kv.mod_revision };
                 self.compare(from, last.kv.mod_revision, events)?;
             }
-            Told::Created | Told::Cancelled(_) => {}
+            WatchPayload::Created | WatchPayload::Cancelled(_) => {}
         }
         Ok(())
     }

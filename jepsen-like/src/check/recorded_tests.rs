@@ -1,8 +1,8 @@
 use crate::{
     check::{self, Report, Verdict, etcd::Options},
     history::{
-        ClientError, DeleteRequest, Event, History, KeyValue, Outcome, PutRequest, Request, Told, Watch,
-        WatchReply,
+        ClientError, DeleteRequest, Event, History, KeyValue, Outcome, PutRequest, Request, Watch,
+        WatchPayload, WatchReply,
     },
     model::etcd::Keyspace,
 };
@@ -40,12 +40,12 @@ fn recorded() -> Recorded {
             .collect();
         let gone = before.values().filter(|kv| !after.contains_key(&kv.key));
         events.extend(gone.map(|kv| Event::delete(kv.key.clone(), revision, Some(kv.clone()))));
-        replies.push(WatchReply { at, revision, told: Told::Events(events) });
+        replies.push(WatchReply { at, revision, told: WatchPayload::Events(events) });
         let id = history.call(1, at, request.clone());
         history.ret(id, at + 5, outcome);
         log.push(request);
     }
-    replies.push(WatchReply { at: 100, revision: store.revision(), told: Told::Progress });
+    replies.push(WatchReply { at: 100, revision: store.revision(), told: WatchPayload::Progress });
     Recorded { history, log, replies }
 }
 
@@ -62,7 +62,7 @@ fn checked(recorded: &Recorded, watch: Watch, with_log: bool) -> Report {
 
 fn events(reply: &mut WatchReply) -> &mut Vec<Event> {
     match &mut reply.told {
-        Told::Events(events) => events,
+        WatchPayload::Events(events) => events,
         _ => panic!("it has no events"),
     }
 }
@@ -109,7 +109,7 @@ fn every_wrong_reply_is_reported() {
             events(&mut heard[3]).push(other);
         }),
         ("was not told of revision 2", |heard| {
-            heard.insert(0, WatchReply { at: 1, revision: 4, told: Told::Progress });
+            heard.insert(0, WatchReply { at: 1, revision: 4, told: WatchPayload::Progress });
         }),
     ];
     for (n, (text, spoil)) in wrongs.into_iter().enumerate() {
@@ -138,7 +138,7 @@ fn a_missing_event_of_an_uncertain_write_gives_no_verdict() {
         key: key.into(),
         range_end: Vec::new(),
         start_revision: 8,
-        ..watch(vec![WatchReply { at: 400, revision: 9, told: Told::Progress }])
+        ..watch(vec![WatchReply { at: 400, revision: 9, told: WatchPayload::Progress }])
     };
     let verdicts = ["x", "y"].map(|key| checked(&recorded, deaf(key), false).verdict);
     assert!(verdicts.iter().all(|verdict| verdict.violation().is_none()), "{verdicts:?}");

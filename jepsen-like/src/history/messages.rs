@@ -177,10 +177,5 @@ pub fn lease_revoke_response(response: &pb::LeaseRevokeResponse) -> Response {
     Response::LeaseRevoke { revision: revision(response.header.as_ref()) }
 }
 
-/// The names of version 0.1.0.
 #[doc(hidden)]
-pub use self::{
-    compact_response as compacted, delete_response as deleted, lease_grant_response as granted,
-    lease_revoke_response as revoked, put_response as was_put, range_response as ranged,
-    txn_response as was_txn,
-};
+pub use crate::old_names::messages::*;

@@ -24,9 +24,8 @@ pub(crate) use selection::Fields;
 pub use selection::{SortOrder, SortTarget};
 pub use watch::{Change, Event, Watch, WatchPayload, WatchReply};
 
-/// The names of version 0.1.0.
 #[doc(hidden)]
-pub use {outcome::ClientError as Refusal, watch::WatchPayload as Told};
+pub use crate::old_names::history::*;
 
 use serde::{Deserialize, Serialize};
 

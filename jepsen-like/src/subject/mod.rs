@@ -161,6 +161,5 @@ pub fn check(
     }
 }
 
-/// The names of version 0.1.0.
 #[doc(hidden)]
-pub use self::{Checked as Judged, check as judge};
+pub use crate::old_names::subject::*;

@@ -1,4 +1,4 @@
-use super::{Checked, Subject, judge};
+use super::{Checked, Subject, check};
 use crate::{
     check::{txn::Level, wgl::Options},
     formats::jepsen,
@@ -7,7 +7,7 @@ use crate::{
 fn check_text(text: &str) -> (&'static str, Checked) {
     let recording = jepsen::read(text).unwrap();
     let subject = Subject::of(&recording.ops).expect("it tells what it is about");
-    (subject.name(), judge(&recording, subject, &Options::default()).unwrap())
+    (subject.name(), check(&recording, subject, &Options::default()).unwrap())
 }
 
 /// Sequential calls of one client with their answers.
@@ -83,13 +83,13 @@ fn nil_is_a_known_value_in_old_logs() {
 fn transactions_can_be_checked_at_a_weaker_level() {
     let recording = jepsen::read(&sequential(&[":value [[:append :x 1]]", ":value [[:r :x nil]]"])).unwrap();
     let at =
-        |level| judge(&recording, Subject::Transactions(level), &Options::default()).unwrap().verdict.is_ok();
+        |level| check(&recording, Subject::Transactions(level), &Options::default()).unwrap().verdict.is_ok();
     assert!(at(Level::Serializable) && !at(Level::StrictSerializable));
 }
 
 #[test]
 fn an_error_names_the_line() {
     let recording = jepsen::read(&sequential(&[":f :add, :value 1", ":f :add, :value :much"])).unwrap();
-    let error = judge(&recording, Subject::Counter, &Options::default()).unwrap_err().to_string();
+    let error = check(&recording, Subject::Counter, &Options::default()).unwrap_err().to_string();
     assert_eq!(error, "line 3 of the history: :much is not a number");
 }

@@ -35,8 +35,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use self::revision_log::RevisionLog as Ledger;
 pub use self::revision_log::{Changed, Revision, RevisionLog};
 pub(crate) use self::{
     explain::told_op,
@@ -49,6 +47,8 @@ use self::{
 };
 use super::{Report, Stats, Verdict, ViolationKind};
 use crate::history::{History, KeyValue, Operation, Outcome, Request, Response};
+#[doc(hidden)]
+pub use crate::old_names::etcd::*;
 
 /// The initial state, and what the checker may assume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
