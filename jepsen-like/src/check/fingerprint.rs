@@ -3,9 +3,9 @@
 use std::hash::{Hash, Hasher};
 
 /// Two 64-bit lanes, multiplied by different odd constants and folded.
-pub(super) fn hash_words(words: impl Iterator<Item = u64>) -> u128 {
+pub(super) fn hash_words(words: impl IntoIterator<Item = u64>) -> u128 {
     let mut mixer = Mixer::new(0);
-    words.for_each(|word| mixer.word(word));
+    words.into_iter().for_each(|word| mixer.word(word));
     mixer.sum()
 }
 

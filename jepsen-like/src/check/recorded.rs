@@ -95,7 +95,7 @@ fn writes<'r>(requests: impl Iterator<Item = &'r Request>) -> BTreeSet<(&'r [u8]
             Request::Delete(delete) => {
                 writes.insert((&delete.key[..], None));
             }
-            Request::Txn(txn) => writes.append(&mut self::writes(txn.success.iter().chain(&txn.failure))),
+            Request::Txn(txn) => writes.append(&mut self::writes(txn.operations())),
             Request::Range(_)
             | Request::Compact { .. }
             | Request::LeaseGrant { .. }

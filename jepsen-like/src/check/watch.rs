@@ -9,7 +9,7 @@ use std::{
     fmt,
 };
 
-use crate::history::{Change, Event, KeyValue, is_true};
+use crate::history::{Change, Event, KeyValue, is_in_interval, is_true};
 
 /// The changes of each revision, in order, as far as they are known: the events of a watch of every key.
 pub type Made = BTreeMap<i64, Vec<Event>>;
@@ -29,12 +29,8 @@ pub struct Filter {
 
 impl Filter {
     pub fn wants(&self, key: &[u8], is_delete: bool) -> bool {
-        let is_in_range = match self.range_end.as_slice() {
-            [] => key == self.key,
-            [0] => key >= self.key.as_slice(),
-            end => self.key.as_slice() <= key && key < end,
-        };
-        is_in_range && !(if is_delete { self.no_deletes } else { self.no_puts })
+        let is_filtered = if is_delete { self.no_deletes } else { self.no_puts };
+        is_in_interval(key, &self.key, &self.range_end) && !is_filtered
     }
 
     fn wants_event(&self, event: &Event) -> bool {

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::history::{
     CompareResult, CompareTarget, History, Operation, Outcome, RangeRequest, Request, Response, TxnRequest,
-    text::escape,
+    is_in_interval, text::escape,
 };
 
 /// The operations on all registers, and the number of keys that were left out.
@@ -35,24 +35,14 @@ pub fn of(history: &History) -> (Recording, usize) {
         for KeyOp { key, f, value, is_certain } in keys.ops_by_key(op) {
             let pair = |value: Value| Value::List(vec![text(&key), value]);
             let asked = if f == "read" { Value::Nil } else { value.clone() };
-            ops.push(Op {
-                line: id + 1,
-                process: Value::Int(op.client.into()),
-                f: f.into(),
-                key: Some(text(&key)),
-                asked: pair(asked),
-                call: op.call,
-                ret: op.ret.filter(|_| op.is_decided()),
-                end: if is_certain { End::Ok(pair(value)) } else { End::Unknown },
-            });
+            let (asked, end) = (pair(asked), if is_certain { End::Ok(pair(value)) } else { End::Unknown });
+            ops.push((key, Op::of_etcd(id, op, f, asked, end)));
         }
     }
-    let left_out: BTreeSet<Value> = keys.unclear.iter().map(|key| text(key)).collect();
-    ops.retain(|op| op.key.as_ref().is_some_and(|key| !left_out.contains(key)));
-    // The values are pairs of key and value.
-    ops.iter_mut().for_each(|op| op.key = None);
+    let mut ops: Vec<Op> =
+        ops.into_iter().filter(|(key, _)| !keys.unclear.contains(key)).map(|(_, op)| op).collect();
     ops.sort_by_key(|op| op.call);
-    (Recording { ops, nil_is_known: false }, left_out.len())
+    (Recording { ops, nil_is_known: false }, keys.unclear.len())
 }
 
 fn text(bytes: &[u8]) -> Value {
@@ -89,20 +79,13 @@ impl Keys {
             (Request::Range(_), Some(Response::Range(found))) => {
                 self.all.extend(found.kvs.iter().map(|kv| kv.key.clone()));
             }
-            (Request::Txn(txn), _) => {
-                txn.success.iter().chain(&txn.failure).for_each(|op| self.add(op, None))
-            }
+            (Request::Txn(txn), _) => txn.operations().for_each(|op| self.add(op, None)),
             _ => {}
         }
     }
 
     fn below(&self, key: &[u8], range_end: &[u8]) -> Vec<Vec<u8>> {
-        let is_in = |other: &&Vec<u8>| match range_end {
-            [] => other.as_slice() == key,
-            [0] => other.as_slice() >= key,
-            end => other.as_slice() >= key && other.as_slice() < end,
-        };
-        self.all.iter().filter(is_in).cloned().collect()
+        self.all.iter().filter(|other| is_in_interval(other, key, range_end)).cloned().collect()
     }
 
     fn ops_by_key(&mut self, op: &Operation) -> Vec<KeyOp> {
@@ -113,7 +96,7 @@ impl Keys {
                 if let (true, Some(op)) = (answer.succeeded, comparison(txn, true)) {
                     return vec![op];
                 }
-                let branch = if answer.succeeded { &txn.success } else { &txn.failure };
+                let branch = txn.branch(answer.succeeded);
                 branch
                     .iter()
                     .zip(&answer.responses)
@@ -173,7 +156,7 @@ impl Keys {
             }
             Request::Txn(txn) => {
                 // Nested transactions.
-                for op in txn.success.iter().chain(&txn.failure) {
+                for op in txn.operations() {
                     let mut inner = Vec::new();
                     self.add_ops(op, None, &mut inner);
                     self.unclear.extend(inner.into_iter().map(|op| op.key));

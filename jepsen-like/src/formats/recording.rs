@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ReadError, Value};
+use crate::history::Operation;
 
 /// A history in Jepsen's model.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,12 @@ pub struct Op {
 }
 
 impl Op {
+    /// Operation `id` of an etcd's history as an operation on a register. `asked` is a pair of key and value.
+    pub(super) fn of_etcd(id: usize, op: &Operation, f: &str, asked: Value, end: End) -> Op {
+        let (process, ret) = (Value::Int(op.client.into()), op.ret.filter(|_| op.is_decided()));
+        Op { line: id + 1, process, f: f.into(), key: None, asked, call: op.call, ret, end }
+    }
+
     /// The value of the answer, if the operation took effect.
     pub fn answer(&self) -> Option<&Value> {
         match &self.end {

@@ -221,16 +221,7 @@ pub fn registers(history: &History) -> Result<(Recording, usize), ReadError> {
             }
             Outcome::Ok(_) => End::Ok(asked.clone()),
         };
-        ops.push(Op {
-            line: id + 1,
-            process: Value::Int(op.client.into()),
-            f: f.into(),
-            key: None,
-            asked,
-            call: op.call,
-            ret: op.ret.filter(|_| op.is_decided()),
-            end,
-        });
+        ops.push(Op::of_etcd(id, op, f, asked, end));
     }
     ops.sort_by_key(|op| op.call);
     Ok((Recording { ops, nil_is_known: false }, left_out))

@@ -20,7 +20,7 @@ pub use request::{
 };
 pub(crate) use response::is_true;
 pub use response::{DeleteResponse, KeyValue, PutResponse, RangeResponse, Response, TxnResponse};
-pub(crate) use selection::Fields;
+pub(crate) use selection::{Fields, is_in_interval};
 pub use selection::{SortOrder, SortTarget};
 pub use watch::{Change, Event, Watch, WatchPayload, WatchReply};
 

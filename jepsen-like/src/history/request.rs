@@ -44,11 +44,9 @@ impl Request {
     pub fn is_serializable(&self) -> bool {
         match self {
             Self::Range(range) => range.serializable,
-            Self::Txn(txn) => txn
-                .success
-                .iter()
-                .chain(&txn.failure)
-                .all(|op| matches!(op, Self::Range(range) if range.serializable)),
+            Self::Txn(txn) => {
+                txn.operations().all(|op| matches!(op, Self::Range(range) if range.serializable))
+            }
             Self::Put(_)
             | Self::Delete(_)
             | Self::Compact { .. }
@@ -61,7 +59,7 @@ impl Request {
     pub fn can_write(&self) -> bool {
         match self {
             Self::Put(_) | Self::Delete(_) | Self::LeaseRevoke { .. } => true,
-            Self::Txn(txn) => txn.success.iter().chain(&txn.failure).any(Self::can_write),
+            Self::Txn(txn) => txn.operations().any(Self::can_write),
             Self::Range(_) | Self::Compact { .. } | Self::LeaseGrant { .. } => false,
         }
     }
@@ -140,6 +138,18 @@ pub struct TxnRequest {
     pub success: Vec<Request>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failure: Vec<Request>,
+}
+
+impl TxnRequest {
+    /// The operations of both branches.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = &Request> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    /// The branch that runs if the comparisons have this result.
+    pub(crate) fn branch(&self, succeeded: bool) -> &[Request] {
+        if succeeded { &self.success } else { &self.failure }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

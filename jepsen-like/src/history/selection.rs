@@ -44,6 +44,15 @@ impl<'a> From<&'a KeyValue> for Fields<'a> {
     }
 }
 
+/// Whether `candidate` is among the keys that a request selects by `key` and `range_end`.
+pub(crate) fn is_in_interval(candidate: &[u8], key: &[u8], range_end: &[u8]) -> bool {
+    match range_end {
+        [] => candidate == key,
+        [0] => candidate >= key,
+        end => key <= candidate && candidate < end,
+    }
+}
+
 impl RangeRequest {
     /// Whether the answer has all pairs of the interval in the order of their keys, up to the limit.
     pub fn is_natural(&self) -> bool {

@@ -8,7 +8,7 @@ use crate::{
     history::{
         ClientError, Compare, CompareResult, CompareTarget, DeleteRequest, DeleteResponse, History, KeyValue,
         Outcome, PutRequest, PutResponse, RangeRequest, RangeResponse, Request, Response, TxnRequest,
-        TxnResponse,
+        TxnResponse, is_in_interval,
     },
 };
 
@@ -193,7 +193,7 @@ impl<'a> Execution<'a> {
         let contents = if request.revision > 0 { &self.past[&request.revision] } else { &self.contents };
         let mut kvs: Vec<KeyValue> = contents
             .values()
-            .filter(|kv| is_in(&kv.key, &request.key, &request.range_end))
+            .filter(|kv| is_in_interval(&kv.key, &request.key, &request.range_end))
             .cloned()
             .collect();
         let mut response =
@@ -230,7 +230,7 @@ impl<'a> Execution<'a> {
     }
 
     fn delete(&mut self, request: &DeleteRequest) -> DeleteResponse {
-        let removed = self.remove(|kv| is_in(&kv.key, &request.key, &request.range_end));
+        let removed = self.remove(|kv| is_in_interval(&kv.key, &request.key, &request.range_end));
         DeleteResponse {
             revision: self.reached(),
             deleted: removed.len() as i64,
@@ -259,25 +259,14 @@ impl<'a> Execution<'a> {
     }
 }
 
-fn is_in(candidate: &[u8], key: &[u8], range_end: &[u8]) -> bool {
-    match range_end {
-        [] => candidate == key,
-        [0] => candidate >= key,
-        end => key <= candidate && candidate < end,
-    }
-}
-
 fn choose<'r>(before: &Contents, request: &'r TxnRequest) -> (bool, &'r [Request]) {
-    if request.compares.iter().all(|compare| holds(before, compare)) {
-        (true, &request.success)
-    } else {
-        (false, &request.failure)
-    }
+    let succeeded = request.compares.iter().all(|compare| holds(before, compare));
+    (succeeded, request.branch(succeeded))
 }
 
 fn holds(before: &Contents, compare: &Compare) -> bool {
     let found: Vec<&KeyValue> =
-        before.values().filter(|kv| is_in(&kv.key, &compare.key, &compare.range_end)).collect();
+        before.values().filter(|kv| is_in_interval(&kv.key, &compare.key, &compare.range_end)).collect();
     if found.is_empty() {
         let nothing = KeyValue::default();
         return !matches!(compare.target, CompareTarget::Value(_)) && holds_for(&nothing, compare);

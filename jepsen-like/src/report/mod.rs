@@ -2,7 +2,10 @@
 
 mod timeline;
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+};
 
 pub use timeline::{Fault, Timeline};
 
@@ -34,34 +37,32 @@ const LABEL_MAX: usize = 44;
 pub fn page(sections: &[Section<'_>]) -> String {
     let mut page = [HEAD, timeline::STYLE, INTRODUCTION].concat();
     for (n, section) in sections.iter().enumerate() {
-        let (class, word, text) = match section.verdict {
-            Verdict::Ok { .. } => ("legal", "legal", String::new()),
-            Verdict::Illegal(violation) => ("illegal", "illegal", violation.text.clone()),
-            Verdict::Unknown(why) => ("unknown", "no verdict", why.clone()),
-        };
-        let Section { title, facts, picture, .. } = section;
-        add(&mut page, format_args!("<section><h2><b class={class}>{word}</b> {}</h2>", escaped(title)));
-        add(&mut page, format_args!("<p>{}</p>", escaped(facts)));
-        if !text.is_empty() {
-            add(&mut page, format_args!("<pre>{}</pre>", escaped(&text)));
-        }
-        match picture {
-            Picture::Chart(chart) if chart.bars.is_empty() => {}
-            Picture::Chart(chart) => draw(&mut page, n, chart),
-            Picture::Timeline(timeline) => timeline.draw(&mut page),
-        }
-        page.push_str("</section>\n");
+        write_section(&mut page, n, section).expect("writing to a String cannot fail");
     }
-    page.push_str(TAIL);
-    page
+    page + TAIL
 }
 
-fn add(page: &mut String, text: std::fmt::Arguments<'_>) {
-    page.write_fmt(text).expect("writing to a String cannot fail");
-    page.push('\n');
+fn write_section(page: &mut String, n: usize, section: &Section<'_>) -> fmt::Result {
+    let (class, word, text) = match section.verdict {
+        Verdict::Ok { .. } => ("legal", "legal", String::new()),
+        Verdict::Illegal(violation) => ("illegal", "illegal", violation.text.clone()),
+        Verdict::Unknown(why) => ("unknown", "no verdict", why.clone()),
+    };
+    let Section { title, facts, picture, .. } = section;
+    writeln!(page, "<section><h2><b class={class}>{word}</b> {}</h2>", escaped(title))?;
+    writeln!(page, "<p>{}</p>", escaped(facts))?;
+    if !text.is_empty() {
+        writeln!(page, "<pre>{}</pre>", escaped(&text))?;
+    }
+    match picture {
+        Picture::Chart(chart) if chart.bars.is_empty() => {}
+        Picture::Chart(chart) => draw(page, n, chart)?,
+        Picture::Timeline(timeline) => timeline.draw(page)?,
+    }
+    writeln!(page, "</section>")
 }
 
-fn draw(page: &mut String, section: usize, chart: &Chart) {
+fn draw(page: &mut String, section: usize, chart: &Chart) -> fmt::Result {
     let times = Times::of(chart);
     let rows = rows(chart, &times);
     let mut lanes: BTreeMap<&str, u32> = BTreeMap::new();
@@ -76,7 +77,7 @@ fn draw(page: &mut String, section: usize, chart: &Chart) {
         .map(|(count, place)| format!("{count} {place}"))
         .collect();
     if !hidden.is_empty() {
-        add(page, format_args!("<p>Operations that are not shown: {}.</p>", hidden.join(", ")));
+        writeln!(page, "<p>Operations that are not shown: {}.</p>", hidden.join(", "))?;
     }
     for (n, (order, stuck)) in chart.orders.iter().enumerate() {
         let label = match stuck {
@@ -84,19 +85,17 @@ fn draw(page: &mut String, section: usize, chart: &Chart) {
             None => format!("an order of {} operations", order.len()),
         };
         let checked = if n == 0 { " checked" } else { "" };
-        add(
+        writeln!(
             page,
-            format_args!(
-                "<input type=radio name=s{section} id=s{section}o{n}{checked}><label for=s{section}o{n}>{label}</label>\
+            "<input type=radio name=s{section} id=s{section}o{n}{checked}><label for=s{section}o{n}>{label}</label>\
                  <style>#s{section}o{n}:checked~div .o{n}{{display:inline}}</style>"
-            ),
-        );
+        )?;
     }
     let (width, height) = (times.width + 20, rows.len() as u32 * LANE + 2);
-    add(page, format_args!("<div><svg width={width} height={height}>"));
+    writeln!(page, "<div><svg width={width} height={height}>")?;
     for row in 0..rows.len() as u32 {
         let y = row * LANE + 15;
-        add(page, format_args!("<line x1={LEFT} x2={width} y1={y} y2={y} />"));
+        writeln!(page, "<line x1={LEFT} x2={width} y1={y} y2={y} />")?;
     }
     for bar in &chart.bars {
         let (from, to) = times.of_bar(bar);
@@ -108,20 +107,18 @@ fn draw(page: &mut String, section: usize, chart: &Chart) {
         };
         let (y, line) = (lanes[bar.client.as_str()] * LANE + 4, bar.line);
         let place = if line > 0 { format!(", line {line}") } else { String::new() };
-        add(
+        writeln!(
             page,
-            format_args!(
-                "<g class={class}><title>#{} of {}{place}: {}</title><rect x={from} y={y} width={} height=22 rx=3 />\
+            "<g class={class}><title>#{} of {}{place}: {}</title><rect x={from} y={y} width={} height=22 rx=3 />\
                  <text x={} y={}>{}</text></g>",
-                bar.id,
-                escaped(&bar.client),
-                escaped(&bar.label),
-                to.saturating_sub(from).max(4),
-                from + 5,
-                y + 15,
-                escaped(&caption(bar))
-            ),
-        );
+            bar.id,
+            escaped(&bar.client),
+            escaped(&bar.label),
+            to.saturating_sub(from).max(4),
+            from + 5,
+            y + 15,
+            escaped(&caption(bar))
+        )?;
     }
     let bars: BTreeMap<usize, &Bar> = chart.bars.iter().map(|bar| (bar.id, bar)).collect();
     for (n, (order, _)) in chart.orders.iter().enumerate() {
@@ -134,15 +131,15 @@ fn draw(page: &mut String, section: usize, chart: &Chart) {
             points.push_str(&format!("{at},{y} "));
             dots.push_str(&format!("<circle cx={at} cy={y} r=2.5 />"));
         }
-        add(page, format_args!("<g class=\"order o{n}\"><polyline points=\"{points}\" />{dots}</g>"));
+        writeln!(page, "<g class=\"order o{n}\"><polyline points=\"{points}\" />{dots}</g>")?;
     }
     let edge = LEFT - 8;
-    add(page, format_args!("<g class=who><rect width={edge} height={height} />"));
+    writeln!(page, "<g class=who><rect width={edge} height={height} />")?;
     for (row, clients) in (0_u32..).zip(&rows) {
         let (y, names) = (row * LANE + 19, clients.join(" "));
-        add(page, format_args!("<text x=4 y={y}>{}</text>", escaped(&short(&names, 8))));
+        writeln!(page, "<text x=4 y={y}>{}</text>", escaped(&short(&names, 8)))?;
     }
-    page.push_str("</g></svg></div>\n");
+    writeln!(page, "</g></svg></div>")
 }
 
 /// The clients of each row. A client that starts after another one has ended shares its row, since Jepsen renames a

@@ -1,8 +1,11 @@
 //! A chart of latencies, with the faults that were injected meanwhile.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    fmt::{self, Write as _},
+};
 
-use super::{add, escaped};
+use super::escaped;
 use crate::history::{Operation, Outcome};
 
 /// An injected fault. Times are microseconds of the history.
@@ -35,7 +38,7 @@ const DOT: f64 = 2.0;
 const MARKS_MAX: u64 = 12;
 
 impl Timeline<'_> {
-    pub(super) fn draw(&self, page: &mut String) {
+    pub(super) fn draw(&self, page: &mut String) -> fmt::Result {
         let answers = self.ops.iter().map(|op| op.ret.unwrap_or(op.call));
         let end = answers.chain(self.faults.iter().map(|fault| fault.upto)).max().unwrap_or(0).max(1);
         let x = |at: u64| LEFT + at as f64 / end as f64 * (WIDTH - LEFT);
@@ -45,7 +48,7 @@ impl Timeline<'_> {
         };
 
         let below = TOP + HEIGHT + 14.0;
-        add(page, format_args!("<div><svg viewBox=\"0 0 {WIDTH} {}\" class=time>", below + 4.0));
+        writeln!(page, "<div><svg viewBox=\"0 0 {WIDTH} {}\" class=time>", below + 4.0)?;
         let mut free = 0.0;
         for (number, fault) in (1..).zip(self.faults) {
             let (from, upto) = (x(fault.from), x(fault.upto));
@@ -55,31 +58,27 @@ impl Timeline<'_> {
                 label = number.to_string();
                 free = from + NUMBER;
             }
-            add(
+            writeln!(
                 page,
-                format_args!(
-                    "<g class=fault><title>{number}. {}</title><rect x={from:.1} y={TOP} width={:.1} height={HEIGHT} />\
+                "<g class=fault><title>{number}. {}</title><rect x={from:.1} y={TOP} width={:.1} height={HEIGHT} />\
                      <text x={from:.1} y={}>{label}</text></g>",
-                    escaped(&fault.text),
-                    (upto - from).max(1.0),
-                    TOP - 4.0
-                ),
-            );
+                escaped(&fault.text),
+                (upto - from).max(1.0),
+                TOP - 4.0
+            )?;
         }
         for (n, label) in (0..).zip(DECADES) {
             let y = TOP + HEIGHT - f64::from(n) * decade;
-            add(
+            writeln!(
                 page,
-                format_args!(
-                    "<line x1={LEFT} x2={WIDTH} y1={y} y2={y} /><text x=4 y={}>{label}</text>",
-                    y + 4.0
-                ),
-            );
+                "<line x1={LEFT} x2={WIDTH} y1={y} y2={y} /><text x=4 y={}>{label}</text>",
+                y + 4.0
+            )?;
         }
         let seconds = end / 1_000_000;
         let step = [1, 5, 10, 30, 60, 300, 600, 3_600].into_iter().find(|step| seconds / step <= MARKS_MAX);
         for second in (0..=seconds).step_by(step.unwrap_or(seconds / MARKS_MAX) as usize) {
-            add(page, format_args!("<text x={:.0} y={below}>{second} s</text>", x(second * 1_000_000)));
+            writeln!(page, "<text x={:.0} y={below}>{second} s</text>", x(second * 1_000_000))?;
         }
 
         // The most important dots are on top.
@@ -93,7 +92,7 @@ impl Timeline<'_> {
                 .iter()
                 .map(|(x, y)| format!("M{} {}h{DOT}", f64::from(*x) * DOT, f64::from(*y) * DOT))
                 .collect();
-            add(page, format_args!("<path class={fate} d=\"{dots}\" />"));
+            writeln!(page, "<path class={fate} d=\"{dots}\" />")?;
         }
         page.push_str("</svg></div>\n<p>How long answers took, by the time of their call: ");
         page.push_str(
@@ -101,9 +100,9 @@ impl Timeline<'_> {
         );
         page.push_str("Shaded: what was done to the cluster.</p>\n<ol>");
         for Fault { from, text, .. } in self.faults {
-            add(page, format_args!("<li>{:.1} s: {}", *from as f64 / 1e6, escaped(text)));
+            writeln!(page, "<li>{:.1} s: {}", *from as f64 / 1e6, escaped(text))?;
         }
-        page.push_str("</ol>\n");
+        writeln!(page, "</ol>")
     }
 }
 
@@ -136,7 +135,7 @@ mod tests {
         }
         let faults = [Fault { from: 0, upto: 10_000_000, text: "kill <m1>".into() }];
         let mut page = String::new();
-        Timeline { ops: history.ops().iter().collect(), faults: &faults }.draw(&mut page);
+        Timeline { ops: history.ops().iter().collect(), faults: &faults }.draw(&mut page).unwrap();
         assert!(page.contains("<path class=done d=\"\" />"), "{page}");
         // In the middle of the time axis; 1 ms is a fifth of the way up.
         assert!(page.contains("<path class=open d=\"M628 224h2\" />"), "{page}");

@@ -7,6 +7,7 @@ use crate::{
         Violation, etcd,
         wgl::{Call, Findings},
     },
+    formats::jepsen::Op,
     history::History,
     model::Model,
 };
@@ -37,6 +38,14 @@ pub struct Bar {
     pub ret: Option<u64>,
     pub label: String,
     pub mark: Mark,
+}
+
+impl Bar {
+    /// The bar of operation `id` in a history of Jepsen's.
+    pub(super) fn of_op(id: usize, op: &Op, label: String, evidence: &[usize]) -> Self {
+        let mark = if evidence.contains(&id) { Mark::Evidence } else { Mark::Usual };
+        Self { id, client: op.process.to_string(), line: op.line, call: op.call, ret: op.ret, label, mark }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +121,6 @@ impl Chart {
         let skipped = if illegal.is_some() { shown.len().saturating_sub(BARS_MAX) } else { 0 };
         let is_evidence = |id: &usize| illegal.is_some_and(|illegal| illegal.smallest.contains(id));
         let early: Vec<usize> = shown[..skipped].iter().copied().filter(is_evidence).collect();
-        let len = shown.len();
         let shown: Vec<usize> =
             early.iter().copied().chain(shown.into_iter().skip(skipped).take(BARS_MAX)).collect();
         let bar = |&n: &usize| {
@@ -142,7 +150,6 @@ impl Chart {
         };
         let before = skipped - early.len();
         let left_out = (before, all - before - shown.len().min(all - before));
-        debug_assert!(len >= skipped);
         Self { bars: shown.iter().map(bar).collect(), orders, left_out }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Bar, Chart, Checked, Mark};
+use super::{Bar, Chart, Checked};
 use crate::{
     check::txn::{self, Access, Fate, Level, Txn},
     formats::{
@@ -79,15 +79,7 @@ fn chart(ops: &[Op], txns: &[Txn], evidence: &[usize]) -> Chart {
     let last = evidence.iter().copied().max().unwrap_or(txns.len().saturating_sub(1));
     let mut shown: BTreeSet<usize> = (first..=last).take(BARS_MAX).filter(|&id| id < txns.len()).collect();
     shown.extend(evidence);
-    let bar = |&id: &usize| Bar {
-        id,
-        client: ops[id].process.to_string(),
-        line: ops[id].line,
-        call: txns[id].call,
-        ret: txns[id].ret,
-        label: txn::told(&txns[id]),
-        mark: if evidence.contains(&id) { Mark::Evidence } else { Mark::Usual },
-    };
+    let bar = |&id: &usize| Bar::of_op(id, &ops[id], txn::told(&txns[id]), evidence);
     let left_out = (first, txns.len() - first - shown.len().min(txns.len() - first));
     Chart { bars: shown.iter().map(bar).collect(), orders: Vec::new(), left_out }
 }

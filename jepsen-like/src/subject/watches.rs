@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Bar, Chart, Checked, Mark};
+use super::{Bar, Chart, Checked};
 use crate::{
     check::{Stats, Verdict, Violation, ViolationKind},
     formats::{
@@ -137,17 +137,12 @@ fn chart(ops: &[Op], evidence: &[usize]) -> Chart {
         if evidence.is_empty() { (0..ops.len().min(BARS_MAX)).collect() } else { evidence.to_vec() };
     shown.sort_unstable();
     shown.dedup();
-    let bar = |&id: &usize| Bar {
-        id,
-        client: ops[id].process.to_string(),
-        line: ops[id].line,
-        call: ops[id].call,
-        ret: ops[id].ret,
-        label: match ops[id].answer().and_then(|answer| answer.get("log")) {
+    let bar = |&id: &usize| {
+        let label = match ops[id].answer().and_then(|answer| answer.get("log")) {
             Some(log) => format!("{} -> {log}", ops[id].f),
             None => format!("{} {}", ops[id].f, ops[id].asked),
-        },
-        mark: if evidence.contains(&id) { Mark::Evidence } else { Mark::Usual },
+        };
+        Bar::of_op(id, &ops[id], label, evidence)
     };
     let first = shown.first().copied().unwrap_or(0);
     let left_out = (first, ops.len() - first - shown.len());

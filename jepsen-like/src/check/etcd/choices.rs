@@ -103,7 +103,7 @@ impl<'p, 'h> Choices<'p, 'h> {
     pub fn shuffle(&mut self, attempt: u64, spread: u32) {
         self.span_bits = (4 * spread).min(i64::BITS - 1);
         let key = |c: usize| {
-            let mixed = if spread == 0 { 0 } else { hash_words([attempt, c as u64].into_iter()) };
+            let mixed = if spread == 0 { 0 } else { hash_words([attempt, c as u64]) };
             (Reverse(self.plan.candidates[c].above >> self.span_bits), mixed)
         };
         self.order.sort_by_cached_key(|&c| key(c));
@@ -198,15 +198,13 @@ impl<'p, 'h> Choices<'p, 'h> {
     pub fn take(&mut self, c: usize, gap: i64) {
         if !self.plan.candidates[c].reusable {
             self.used_at[c] = Some(gap);
-            self.used_fingerprint =
-                self.used_fingerprint.wrapping_add(hash_words([self.twins[c] as u64].into_iter()));
+            self.used_fingerprint = self.used_fingerprint.wrapping_add(hash_words([self.twins[c] as u64]));
         }
     }
 
     pub fn release(&mut self, c: usize) {
         if self.used_at[c].take().is_some() {
-            self.used_fingerprint =
-                self.used_fingerprint.wrapping_sub(hash_words([self.twins[c] as u64].into_iter()));
+            self.used_fingerprint = self.used_fingerprint.wrapping_sub(hash_words([self.twins[c] as u64]));
         }
     }
 }
@@ -234,7 +232,7 @@ fn writes_of<'h>(
         }
         Request::Delete(delete) => deletes.extend(plan.keys.interval(&delete.key, &delete.range_end)),
         Request::Txn(txn) => {
-            txn.success.iter().chain(&txn.failure).for_each(|op| writes_of(plan, op, puts, deletes));
+            txn.operations().for_each(|op| writes_of(plan, op, puts, deletes));
         }
         Request::LeaseRevoke { id } => deletes.extend(plan.keys_of_lease(*id)),
         Request::Range(_) | Request::Compact { .. } | Request::LeaseGrant { .. } => {}
@@ -254,7 +252,7 @@ pub(super) fn can_write(plan: &Plan<'_>, request: &Request, fact: &Fact<'_>) -> 
                     Told::Creation(_) | Told::Put => true,
                 }
         }
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(|op| can_write(plan, op, fact)),
+        Request::Txn(txn) => txn.operations().any(|op| can_write(plan, op, fact)),
         _ => false,
     }
 }

@@ -302,7 +302,7 @@ fn oldest_revision(request: &Request, op: &Operation) -> Option<i64> {
         match (request, response) {
             (Request::Range(range), _) => Some(range.revision).filter(|&revision| revision > 0),
             (Request::Txn(request), Response::Txn(response)) => {
-                let branch = if response.succeeded { &request.success } else { &request.failure };
+                let branch = request.branch(response.succeeded);
                 branch.iter().zip(&response.responses).filter_map(|(op, response)| walk(op, response)).min()
             }
             _ => None,
@@ -323,7 +323,7 @@ fn highest_revision(request: &Request) -> Option<i64> {
 fn named_revisions(request: &Request) -> Vec<i64> {
     match request {
         Request::Range(range) if range.revision != 0 => vec![range.revision],
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).flat_map(named_revisions).collect(),
+        Request::Txn(txn) => txn.operations().flat_map(named_revisions).collect(),
         _ => Vec::new(),
     }
 }

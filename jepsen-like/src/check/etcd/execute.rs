@@ -72,7 +72,7 @@ pub(super) fn check_range(
     }
     let interval = keys.interval(&request.key, &request.range_end);
     let limit = request.limit();
-    let mut told = response.kvs.iter().peekable();
+    let mut told = response.kvs.iter();
     let mut count = 0;
     let mut matched = 0;
     for key in interval.clone() {
@@ -82,27 +82,18 @@ pub(super) fn check_range(
             continue;
         }
         let name = keys.name(key);
-        let Some(kv) = told.peek() else {
-            return Err(Mismatch::new(
-                format!("it does not show {}, which is there at revision {revision}", pair(name, version)),
-                [key],
-            ));
-        };
-        match kv.key.as_slice().cmp(name) {
-            std::cmp::Ordering::Equal => {
+        match told.next() {
+            Some(kv) if kv.key == name => {
                 same(kv, version, request.keys_only).map_err(|text| Mismatch::new(text, [key]))?;
-                told.next();
                 matched += 1;
             }
-            std::cmp::Ordering::Less => return Err(absent(keys, kv, revision)),
-            std::cmp::Ordering::Greater => {
-                return Err(Mismatch::new(
-                    format!(
-                        "it does not show {}, which is there at revision {revision}",
-                        pair(name, version)
-                    ),
-                    [key],
-                ));
+            Some(kv) if kv.key.as_slice() < name => return Err(absent(keys, kv, revision)),
+            _ => {
+                let text = format!(
+                    "it does not show {}, which is there at revision {revision}",
+                    pair(name, version)
+                );
+                return Err(Mismatch::new(text, [key]));
             }
         }
     }
@@ -152,11 +143,16 @@ fn absent(keys: &Keys<'_>, kv: &KeyValue, revision: i64) -> Mismatch {
     )
 }
 
+/// The mismatch of a put with `ignore_value` or `ignore_lease` whose key does not exist.
+fn nothing_to_keep(put: &PutRequest, keys: impl IntoIterator<Item = usize>) -> Mismatch {
+    Mismatch::new(format!("it keeps the value or lease of {}, which is not there", escape(&put.key)), keys)
+}
+
 pub(super) fn pair(key: &[u8], version: &Version<'_>) -> String {
     describe(key, version.value, version.create, version.revision, version.version, version.lease)
 }
 
-pub(super) fn told(kv: &KeyValue) -> String {
+pub(crate) fn told(kv: &KeyValue) -> String {
     describe(&kv.key, &kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
 }
 
@@ -216,10 +212,7 @@ impl<'h> Execution<'_, 'h> {
         let key = self.keys.id(&request.key);
         let before = self.store.live(key).copied();
         if before.is_none() && (request.ignore_value || request.ignore_lease) {
-            return Err(Mismatch::new(
-                format!("it keeps the value or lease of {}, which is not there", escape(&request.key)),
-                [key],
-            ));
+            return Err(nothing_to_keep(request, [key]));
         }
         let value = (!request.ignore_value).then_some(request.value.as_slice());
         let lease = (!request.ignore_lease).then_some(request.lease);
@@ -309,15 +302,7 @@ impl<'h> Execution<'_, 'h> {
                 Request::Put(put) if put.ignore_value || put.ignore_lease => {
                     let key = self.keys.id(&put.key);
                     if self.store.live_at(key, self.begin).is_none() {
-                        let mut touched: KeySet = self.compared(request).collect();
-                        touched.insert(key);
-                        return Err(Mismatch::new(
-                            format!(
-                                "it keeps the value or lease of {}, which is not there",
-                                escape(&put.key)
-                            ),
-                            touched,
-                        ));
+                        return Err(nothing_to_keep(put, self.compared(request).chain([key])));
                     }
                 }
                 Request::Range(range) if range.revision > self.begin => {
@@ -381,11 +366,8 @@ impl<'h> Execution<'_, 'h> {
 
     /// The branch that runs. All comparisons, also those of inner transactions, see the state before the outermost one.
     fn chosen<'r>(&self, request: &'r TxnRequest) -> (bool, &'r [Request]) {
-        if request.compares.iter().all(|compare| self.holds(compare)) {
-            (true, &request.success)
-        } else {
-            (false, &request.failure)
-        }
+        let succeeded = request.compares.iter().all(|compare| self.holds(compare));
+        (succeeded, request.branch(succeeded))
     }
 
     fn holds(&self, compare: &Compare) -> bool {

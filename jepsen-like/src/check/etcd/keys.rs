@@ -65,7 +65,7 @@ fn collect_request<'h>(request: &'h Request, keys: &mut Names<'h>) {
         }
         Request::Txn(txn) => {
             keys.extend(txn.compares.iter().map(|compare| compare.key.as_slice()));
-            txn.success.iter().chain(&txn.failure).for_each(|op| collect_request(op, keys));
+            txn.operations().for_each(|op| collect_request(op, keys));
         }
         Request::Compact { .. } | Request::LeaseGrant { .. } | Request::LeaseRevoke { .. } => {}
     }

@@ -36,11 +36,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::revision_log::{Changed, Revision, RevisionLog};
-pub(crate) use self::{
-    explain::told_op,
-    revision_log::{read, told},
-    shape::has_written,
-};
+pub(crate) use self::{execute::told, explain::told_op, revision_log::read, shape::has_written};
 use self::{
     plan::Plan,
     search::{End, Pace, Search},

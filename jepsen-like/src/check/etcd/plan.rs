@@ -188,7 +188,7 @@ fn leased(ops: &[Operation], options: &Options, keys: &Keys<'_>) -> BTreeMap<i64
             Request::Put(put) if put.lease != 0 => {
                 leased.entry(put.lease).or_default().insert(keys.id(&put.key));
             }
-            Request::Txn(txn) => txn.success.iter().chain(&txn.failure).for_each(|op| walk(op, keys, leased)),
+            Request::Txn(txn) => txn.operations().for_each(|op| walk(op, keys, leased)),
             _ => {}
         }
     }
@@ -210,7 +210,7 @@ fn touched(request: &Request, keys: &Keys<'_>, leased: &BTreeMap<i64, KeySet>, i
             for compare in &txn.compares {
                 into.extend(keys.interval(&compare.key, &compare.range_end));
             }
-            txn.success.iter().chain(&txn.failure).for_each(|op| touched(op, keys, leased, into));
+            txn.operations().for_each(|op| touched(op, keys, leased, into));
         }
         Request::LeaseRevoke { id } => into.extend(leased.get(id).into_iter().flatten()),
         Request::Range(_) | Request::Compact { .. } | Request::LeaseGrant { .. } => {}

@@ -158,7 +158,3 @@ fn pair_of(key: &[u8], version: &Version<'_>) -> KeyValue {
         lease: version.lease,
     }
 }
-
-pub(crate) fn told(kv: &KeyValue) -> String {
-    super::execute::told(kv)
-}

@@ -523,6 +523,7 @@ impl<'p, 'h> Search<'p, 'h> {
         self.deepest.as_ref().is_none_or(|deepest| deepest.revision < revision)
     }
 
+    /// Keeps the mismatch for the verdict if none was found at a later revision. Returns the keys that cause it.
     fn impossible(
         &mut self,
         kind: ViolationKind,
@@ -531,16 +532,9 @@ impl<'p, 'h> Search<'p, 'h> {
         mismatch: Mismatch,
     ) -> KeySet {
         if self.is_deeper(revision) {
-            let found = explain::mismatch(
-                self.plan,
-                &self.store,
-                kind,
-                revision,
-                op,
-                &mismatch,
-                &self.choices.used_at,
-            );
-            self.deepest = Some(found);
+            let used_at = &self.choices.used_at;
+            self.deepest =
+                Some(explain::mismatch(self.plan, &self.store, kind, revision, op, &mismatch, used_at));
         }
         mismatch.keys
     }
@@ -558,7 +552,7 @@ fn granted(op: &Operation) -> Option<i64> {
 /// Whether a transaction reads an old revision. Then a situation is more than the present contents.
 fn reads_the_past(request: &Request) -> bool {
     match request {
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(|op| match op {
+        Request::Txn(txn) => txn.operations().any(|op| match op {
             Request::Range(range) => range.revision > 0,
             inner => reads_the_past(inner),
         }),

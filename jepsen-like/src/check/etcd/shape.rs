@@ -41,7 +41,7 @@ fn form(request: &Request, response: &Response, upto: i64) -> Option<String> {
 }
 
 fn txn_form(request: &TxnRequest, response: &TxnResponse, upto: i64) -> Option<String> {
-    let branch = if response.succeeded { &request.success } else { &request.failure };
+    let branch = request.branch(response.succeeded);
     if branch.len() != response.responses.len() {
         return Some(format!("it has {} answers to {} operations", response.responses.len(), branch.len()));
     }

@@ -7,6 +7,7 @@ use super::{
     facts::{Facts, Version},
     graph::Graph,
 };
+use crate::check::fingerprint::hash_words;
 
 /// The most transactions to try, far more than a usual history needs.
 fn budget(txns: usize) -> usize {
@@ -169,7 +170,7 @@ impl Search<'_, '_> {
             before.push((key, self.hold(key, (key, Some(txn)))));
         }
         self.done += 1;
-        self.state.0 = self.state.0.wrapping_add(sum(u64::from(txn)));
+        self.state.0 = self.state.0.wrapping_add(hash_words([txn.into()]));
         Step { txn, released: self.release(vec![txn]), before }
     }
 
@@ -183,7 +184,7 @@ impl Search<'_, '_> {
                 self.waiting[to as usize] += 1;
             }
         }
-        self.state.0 = self.state.0.wrapping_sub(sum(u64::from(txn)));
+        self.state.0 = self.state.0.wrapping_sub(hash_words([txn.into()]));
         self.done -= 1;
         for (key, version) in before.into_iter().rev() {
             self.hold(key, version);
@@ -196,9 +197,7 @@ impl Search<'_, '_> {
 
     /// Returns the key's version before.
     fn hold(&mut self, key: u32, version: Version) -> Version {
-        let of = |(key, writer): Version| {
-            sum(u64::from(key) << 32 | u64::from(writer.map_or(u32::MAX, |id| id)) | 1 << 63)
-        };
+        let of = |(key, writer): Version| hash_words([key.into(), writer.map_or(u64::MAX, u64::from)]);
         let before = std::mem::replace(&mut self.now[key as usize], version);
         self.state.1 = self.state.1.wrapping_sub(of(before)).wrapping_add(of(version));
         before
@@ -233,15 +232,4 @@ impl Search<'_, '_> {
         }
         nodes
     }
-}
-
-/// Sums of 128-bit hashes collide too rarely to matter.
-fn sum(number: u64) -> u128 {
-    let mix = |mut x: u64| {
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
-    };
-    let first = mix(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
-    u128::from(first) << 64 | u128::from(mix(first ^ 0x5851_f42d_4c95_7f2d))
 }

@@ -315,7 +315,7 @@ impl<'a, M: Model> Search<'a, M> {
         if self.is_repeatable[n as usize] {
             return self.done_fingerprint;
         }
-        self.done_fingerprint.wrapping_add(fingerprint::hash_words([u64::from(n)].into_iter()))
+        self.done_fingerprint.wrapping_add(fingerprint::hash_words([u64::from(n)]))
     }
 
     fn lift(&mut self, place: u32, n: u32) {
@@ -343,8 +343,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
         self.events.relink(place);
         self.done[n as usize] = false;
-        self.done_fingerprint =
-            self.done_fingerprint.wrapping_sub(fingerprint::hash_words([u64::from(n)].into_iter()));
+        self.done_fingerprint = self.done_fingerprint.wrapping_sub(fingerprint::hash_words([u64::from(n)]));
     }
 
     fn note_stuck(&mut self, place: u32) {

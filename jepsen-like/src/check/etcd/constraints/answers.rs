@@ -227,6 +227,5 @@ fn branch<'h>(
     request: &'h TxnRequest,
     response: &'h TxnResponse,
 ) -> impl Iterator<Item = (&'h Request, &'h Response)> {
-    let branch = if response.succeeded { &request.success } else { &request.failure };
-    branch.iter().zip(&response.responses)
+    request.branch(response.succeeded).iter().zip(&response.responses)
 }
