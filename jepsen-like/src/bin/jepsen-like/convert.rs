@@ -1,6 +1,7 @@
 //! `jepsen-like convert`: writes a history in another format.
 
 use std::{
+    error::Error,
     io::{self, Write},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -13,6 +14,7 @@ use detcd_jepsen_like::formats::{
 };
 
 use crate::histories::{self, Loaded};
+use crate::util::at_path;
 
 /// Writes a recorded history in another format
 #[derive(Args)]
@@ -49,41 +51,31 @@ enum Format {
     Porcupine,
 }
 
-pub fn run(args: &ConvertArgs) -> ExitCode {
-    let result = convert(&args.path, args.to).and_then(|written| {
-        written.left_out.iter().for_each(|what| eprintln!("left out: {what}"));
-        let to = args.out.as_ref().map_or("standard output".into(), |path| path.display().to_string());
-        let result = match &args.out {
-            Some(path) => std::fs::write(path, &written.text),
-            None => io::stdout().lock().write_all(written.text.as_bytes()),
-        };
-        result.map_err(|error| format!("{to}: {error}"))
-    });
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("jepsen-like: {why}");
-            ExitCode::FAILURE
-        }
+pub fn run(args: &ConvertArgs) -> Result<ExitCode, String> {
+    let written = convert(&args.path, args.to).map_err(at_path(&args.path))?;
+    written.left_out.iter().for_each(|what| eprintln!("left out: {what}"));
+    match &args.out {
+        Some(path) => std::fs::write(path, &written.text).map_err(at_path(path))?,
+        None => io::stdout()
+            .write_all(written.text.as_bytes())
+            .map_err(|error| format!("standard output: {error}"))?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
-fn convert(path: &Path, to: Format) -> Result<Written, String> {
-    let with_path = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let Loaded { recorded, log, .. } = histories::read(path).map_err(|why| with_path(&why))?;
+fn convert(path: &Path, to: Format) -> Result<Written, Box<dyn Error>> {
+    let Loaded { recorded, log, .. } = histories::read(path)?;
     let form = match to {
         Format::Edn => Form::Edn,
         Format::Json => Form::Json,
         Format::Porcupine => Form::Porcupine,
         Format::Jsonl => {
             let Recorded::Etcd(history) = recorded else {
-                return Err(with_path(
-                    &"operations of etcd have revisions, and there are none in this history",
-                ));
+                return Err("operations of etcd have revisions, and there are none in this history".into());
             };
             let mut text = Vec::new();
-            jsonl::write(&history, &mut text).map_err(|error| with_path(&error))?;
-            let text = String::from_utf8(text).map_err(|error| with_path(&error))?;
+            jsonl::write(&history, &mut text)?;
+            let text = String::from_utf8(text)?;
             let left_out = log.map(|log| format!("the members' logs, {} requests", log.len()));
             return Ok(Written { text, left_out: left_out.into_iter().collect() });
         }
@@ -91,12 +83,12 @@ fn convert(path: &Path, to: Format) -> Result<Written, String> {
     let (recording, reads) = match recorded {
         Recorded::Jepsen(recording) => (recording, 0),
         Recorded::Etcd(history) => {
-            let (recording, reads) = writer::registers(&history).map_err(|error| with_path(&error))?;
+            let (recording, reads) = writer::registers(&history)?;
             let recording = if form == Form::Porcupine { writer::strings(recording) } else { recording };
             (recording, reads)
         }
     };
-    let mut written = writer::write(&recording, form).map_err(|error| with_path(&error))?;
+    let mut written = writer::write(&recording, form)?;
     if reads > 0 {
         written.left_out.push(format!("{reads} operations that are more than reading one key"));
     }

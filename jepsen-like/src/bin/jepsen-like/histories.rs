@@ -15,6 +15,7 @@ use detcd_jepsen_like::{
     history::{History, Request},
 };
 
+use crate::util::at_path;
 use crate::wal;
 
 /// Extensions of histories in a folder. A file that is named itself is read whatever its extension.
@@ -43,8 +44,7 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     for path in paths {
         if path.is_dir() {
             let mut here = Vec::new();
-            find_below(path, &mut BTreeSet::new(), &mut here)
-                .map_err(|error| format!("{}: {error}", path.display()))?;
+            find_below(path, &mut BTreeSet::new(), &mut here).map_err(at_path(path))?;
             if here.is_empty() {
                 return Err(format!(
                     "{}: no file has one of the extensions {}",
@@ -131,9 +131,8 @@ fn report(folder: &Path) -> Result<Loaded, String> {
             if !file.is_file() {
                 return Ok(());
             }
-            let with_path = |why: String| format!("{}: {why}", file.display());
-            let text = std::fs::read(&file).map_err(|error| with_path(error.to_string()))?;
-            add(&mut report, &formats::decode(text)).map_err(|error| with_path(error.to_string()))
+            let text = std::fs::read(&file).map_err(at_path(&file))?;
+            add(&mut report, &formats::decode(text)).map_err(at_path(&file))
         };
         add("operations.json", &mut |report, text| report.operations(text))?;
         add("watch.json", &mut |report, text| report.watches(client, text))?;
@@ -161,9 +160,8 @@ fn missing_writes(folder: &Path, history: &History) -> Result<Option<String>, St
             "an older etcdsim exported it without saying what it left out; export it again".into()
         }));
     }
-    let text = std::fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-    let left_out =
-        LeftOut::parse(&formats::decode(text)).map_err(|error| format!("{}: {error}", file.display()))?;
+    let text = std::fs::read(&file).map_err(at_path(&file))?;
+    let left_out = LeftOut::parse(&formats::decode(text)).map_err(at_path(&file))?;
     Ok((!left_out.is_harmless()).then(|| left_out.to_string()))
 }
 

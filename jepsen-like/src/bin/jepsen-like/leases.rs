@@ -13,7 +13,7 @@ use prost::Message as _;
 use crate::etcd::{
     Connection, Metadata, Received, Server, Target, TlsArgs, encoded, http_get, path, temp_folder,
 };
-use crate::exit_code;
+use crate::util::at_path;
 
 /// The writer's pause between two puts.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -48,17 +48,7 @@ pub struct LeasesArgs {
     dir: PathBuf,
 }
 
-pub async fn run(args: &LeasesArgs) -> ExitCode {
-    match measure(args).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("jepsen-like: {error}");
-            ExitCode::from(exit_code::NO_RESULT)
-        }
-    }
-}
-
-async fn measure(args: &LeasesArgs) -> Result<(), String> {
+pub async fn run(args: &LeasesArgs) -> Result<ExitCode, String> {
     let folder = args.dir.join(format!("jepsen-like-{}-leases", std::process::id()));
     let server = Server::open(&Target::parse(&args.a, &args.tls)?, &folder).await?;
     println!(
@@ -83,9 +73,9 @@ async fn measure(args: &LeasesArgs) -> Result<(), String> {
     println!("{expired} of {before} expired in {:.0} s", begin.elapsed().as_secs_f64());
     server.close().await?;
     if folder.exists() {
-        std::fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `act` in every client, each with its share of the leases.

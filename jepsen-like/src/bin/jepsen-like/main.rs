@@ -7,10 +7,12 @@ mod diff;
 mod etcd;
 mod exit_code;
 mod histories;
+mod interrupt;
 mod leases;
 mod rng;
 mod run;
 mod serve;
+mod util;
 mod wal;
 
 use std::process::ExitCode;
@@ -41,44 +43,46 @@ enum Command {
 const STACK: usize = 8 << 20;
 
 /// The exit code that shells report for SIGPIPE.
-const UNREAD: i32 = 141;
+const BROKEN_PIPE: i32 = 141;
 
 fn main() -> ExitCode {
-    end_when_unread();
+    exit_on_broken_pipe();
     let command = Cli::parse().command;
+    let failure = match command {
+        Command::Convert(_) => ExitCode::FAILURE,
+        _ => ExitCode::from(exit_code::NO_RESULT),
+    };
+    execute(&command).unwrap_or_else(|error| {
+        eprintln!("jepsen-like: {error}");
+        failure
+    })
+}
+
+fn execute(command: &Command) -> Result<ExitCode, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_stack_size(STACK).build();
-    match runtime {
-        Ok(runtime) => {
-            let code = runtime.block_on(async {
-                match command {
-                    Command::Check(args) => check::run(&args),
-                    Command::Convert(args) => convert::run(&args),
-                    Command::Run(args) => run::run(&args).await,
-                    Command::Serve(args) => serve::run(&args).await,
-                    Command::Diff(args) => diff::run(&args).await,
-                    Command::Hashes(args) => diff::hashes::run(&args).await,
-                    Command::Leases(args) => leases::run(&args).await,
-                    Command::FetchEtcd(args) => etcd::fetch::run(&args),
-                }
-            });
-            // Do not wait for a checker after an interrupt.
-            runtime.shutdown_background();
-            code
-        }
-        Err(error) => {
-            eprintln!("jepsen-like: {error}");
-            ExitCode::from(exit_code::NO_RESULT)
-        }
-    }
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    let result = match command {
+        Command::Check(args) => check::run(args),
+        Command::Convert(args) => convert::run(args),
+        Command::Run(args) => runtime.block_on(run::run(args)),
+        Command::Serve(args) => runtime.block_on(serve::run(args)),
+        Command::Diff(args) => runtime.block_on(diff::run(args)),
+        Command::Hashes(args) => runtime.block_on(diff::hashes::run(args)),
+        Command::Leases(args) => runtime.block_on(leases::run(args)),
+        Command::FetchEtcd(args) => etcd::fetch::run(args),
+    };
+    // Do not wait for a checker after an interrupt.
+    runtime.shutdown_background();
+    result
 }
 
 /// `println!` panics when a reader such as `head` has closed the pipe. Exits silently instead.
-fn end_when_unread() {
+fn exit_on_broken_pipe() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload().downcast_ref::<String>().map_or("", String::as_str);
         if text.starts_with("failed printing to std") && text.contains("Broken pipe") {
-            std::process::exit(UNREAD);
+            std::process::exit(BROKEN_PIPE);
         }
         usual(panic);
     }));

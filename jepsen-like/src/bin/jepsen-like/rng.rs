@@ -1,6 +1,8 @@
 //! Random choices from a seed. How a random number becomes a choice never changes: a seed that found a failure has to
 //! find it again.
 
+use std::time::Duration;
+
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};
 
@@ -21,6 +23,11 @@ impl Rng {
     /// A number in `low..=high`.
     pub fn within(&mut self, low: i64, high: i64) -> i64 {
         low + self.below((high - low + 1).unsigned_abs()) as i64
+    }
+
+    /// A duration of `low..=high` milliseconds.
+    pub fn millis(&mut self, (low, high): (i64, i64)) -> Duration {
+        Duration::from_millis(self.within(low, high).unsigned_abs())
     }
 
     /// True with a probability of `percent`.

@@ -21,6 +21,7 @@ use detcd_jepsen_like::{
 use self::expected::Expected;
 use crate::exit_code;
 use crate::histories::{self, Loaded};
+use crate::util::at_path;
 
 /// Checks whether recorded histories are possible
 #[derive(Args)]
@@ -80,17 +81,17 @@ pub struct CheckArgs {
 }
 
 fn subject(name: &str) -> Result<Subject, String> {
-    let all = Subject::ALL;
-    let known = || all.map(Subject::name).join(", ");
-    all.into_iter()
-        .find(|subject| subject.name() == name)
-        .ok_or_else(|| format!("it must be one of {}", known()))
+    by_name(&Subject::ALL, Subject::name, name)
 }
 
 fn level(name: &str) -> Result<Level, String> {
-    let all = Level::ALL;
-    let known = || all.map(Level::name).join(", ");
-    all.into_iter().find(|level| level.name() == name).ok_or_else(|| format!("it must be one of {}", known()))
+    by_name(&Level::ALL, Level::name, name)
+}
+
+fn by_name<T: Copy>(all: &[T], name_of: fn(T) -> &'static str, name: &str) -> Result<T, String> {
+    let names: Vec<&str> = all.iter().copied().map(name_of).collect();
+    let at = names.iter().position(|known| *known == name);
+    at.map(|at| all[at]).ok_or_else(|| format!("it must be one of {}", names.join(", ")))
 }
 
 struct Checked {
@@ -119,21 +120,10 @@ enum NotChecked {
     Unread(String),
 }
 
-pub fn run(args: &CheckArgs) -> ExitCode {
-    match all(args) {
-        Ok(code) => code,
-        Err(why) => {
-            eprintln!("jepsen-like: {why}");
-            ExitCode::from(exit_code::NO_RESULT)
-        }
-    }
-}
-
-fn all(args: &CheckArgs) -> Result<ExitCode, String> {
-    let wrong = |path: &Path, why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
     let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(path, &error))?;
-        Expected::read(&text).map_err(|why| wrong(path, &why))
+        let text = std::fs::read_to_string(path).map_err(at_path(path))?;
+        Expected::read(&text).map_err(at_path(path))
     };
     let mut expected = args.expect.as_ref().map(read).transpose()?;
     let (mut illegal, mut without) = (0, 0);
@@ -141,13 +131,10 @@ fn all(args: &CheckArgs) -> Result<ExitCode, String> {
     let histories = histories::find(&args.paths)?;
     for path in &histories {
         let checked = check_file(args, path);
-        match &checked {
-            Ok(checked) => match &checked.verdict {
-                Verdict::Ok { .. } => {}
-                Verdict::Illegal(_) => illegal += 1,
-                Verdict::Unknown(_) => without += 1,
-            },
-            Err(_) => without += 1,
+        match checked.as_ref().map(|checked| &checked.verdict) {
+            Ok(Verdict::Ok { .. }) => {}
+            Ok(Verdict::Illegal(_)) => illegal += 1,
+            Ok(Verdict::Unknown(_)) | Err(_) => without += 1,
         }
         match (&mut expected, &checked) {
             (Some(expected), Ok(checked)) => {
@@ -177,18 +164,14 @@ fn all(args: &CheckArgs) -> Result<ExitCode, String> {
         );
     }
     if let Some(to) = &args.html {
-        std::fs::write(to, page(&drawn)).map_err(|error| wrong(to, &error))?;
+        std::fs::write(to, page(&drawn)).map_err(at_path(to))?;
     }
     if let Some(expected) = &expected {
         let (compared, different) = expected.counts();
         println!("{compared} verdicts compared, {different} different");
         return Ok(ExitCode::from(u8::from(different > 0)));
     }
-    Ok(match (illegal, without) {
-        (0, 0) => ExitCode::SUCCESS,
-        (0, _) => ExitCode::from(exit_code::NO_RESULT),
-        _ => ExitCode::from(exit_code::VIOLATION),
-    })
+    Ok(exit_code::of(illegal, without))
 }
 
 fn page(drawn: &[(String, Checked)]) -> String {

@@ -1,7 +1,5 @@
 //! Answers of a server, and the fields in which two answers differ.
 
-use std::fmt::Write as _;
-
 use prost_reflect::text_format::FormatOptions;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value};
 
@@ -48,11 +46,10 @@ impl Answer {
         let mut text = String::new();
         for message in &self.messages {
             let shown = show(message);
-            writeln!(text, "{}", if shown.is_empty() { "(an empty message)" } else { &shown })
-                .expect("writing to a String cannot fail");
+            text += &format!("{}\n", if shown.is_empty() { "(an empty message)" } else { &shown });
         }
         if !self.is_ok() {
-            writeln!(text, "{}", self.status_text()).expect("writing to a String cannot fail");
+            text += &format!("{}\n", self.status_text());
         }
         text
     }

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use detcd_proto::etcdserverpb as pb;
-use prost::Message as _;
 
 use super::generate::Area;
 use super::normalise::Normaliser;
@@ -15,8 +14,9 @@ use super::relative_revision::newest;
 use super::schema::Schema;
 use super::step::Step;
 use super::steps_of_round;
-use crate::etcd::{Server, Target, TlsArgs, encoded, path, temp_folder};
+use crate::etcd::{Server, Target, TlsArgs, path, temp_folder};
 use crate::exit_code;
+use crate::util::at_path;
 
 /// Revisions that the compaction keeps.
 const KEPT: i64 = 20;
@@ -46,24 +46,18 @@ pub struct HashesArgs {
     dir: PathBuf,
 }
 
-pub async fn run(args: &HashesArgs) -> ExitCode {
+pub async fn run(args: &HashesArgs) -> Result<ExitCode, String> {
     println!("{:>5} {:>9} {:>10} {:>9}  {:>10} {:>10}", "seed", "at", "revision", "compacted", "a", "b");
     let mut different = 0;
     for seed in (args.seed..).take(usize::try_from(args.rounds).unwrap_or(usize::MAX)) {
-        match round(args, seed).await {
-            Ok(found) => different += found,
-            Err(error) => {
-                eprintln!("jepsen-like: {error}");
-                return ExitCode::from(exit_code::NO_RESULT);
-            }
-        }
+        different += round(args, seed).await?;
     }
     println!("{different} different");
-    if different == 0 { ExitCode::SUCCESS } else { ExitCode::from(exit_code::VIOLATION) }
+    Ok(exit_code::of(different, 0))
 }
 
 /// The number of hashes that differ.
-async fn round(args: &HashesArgs, seed: u64) -> Result<u64, String> {
+async fn round(args: &HashesArgs, seed: u64) -> Result<usize, String> {
     let folder = args.dir.join(format!("jepsen-like-{}-hashes", std::process::id()));
     let (a, b) = (Target::parse(&args.a, &args.tls)?, Target::parse(&args.b, &args.tls)?);
     let release = a.release().await?.min(b.release().await?);
@@ -87,18 +81,17 @@ async fn round(args: &HashesArgs, seed: u64) -> Result<u64, String> {
         different += compare(&pair, seed, revision).await?;
     }
     pair.close().await?;
-    std::fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
     Ok(different)
 }
 
 /// Prints both hashes at a revision (0: the newest). Returns 1 if they differ.
-async fn compare(pair: &ServerPair<'_>, seed: u64, revision: i64) -> Result<u64, String> {
-    let mut answers = Vec::new();
+async fn compare(pair: &ServerPair<'_>, seed: u64, revision: i64) -> Result<usize, String> {
+    let mut answers: Vec<pb::HashKvResponse> = Vec::new();
     for side in &pair.sides {
-        let request = encoded(&pb::HashKvRequest { revision });
-        let answer = side.server.connection.unary(path::HASH_KV, &Vec::new(), request).await;
-        let answer = answer.map_err(|status| format!("HashKV: {}", status.message()))?;
-        answers.push(pb::HashKvResponse::decode(answer).map_err(|error| format!("HashKV: {error}"))?);
+        let request = pb::HashKvRequest { revision };
+        let answer = side.server.connection.call(path::HASH_KV, &Vec::new(), &request).await;
+        answers.push(answer.map_err(|status| format!("HashKV: {}", status.message()))?);
     }
     let [a, b] = [&answers[0], &answers[1]];
     let at = if revision == 0 { "newest".to_owned() } else { revision.to_string() };
@@ -109,5 +102,5 @@ async fn compare(pair: &ServerPair<'_>, seed: u64, revision: i64) -> Result<u64,
         "{seed:>5} {at:>9} {header:>10} {:>9}  {:>10} {:>10}  {verdict}",
         a.compact_revision, a.hash, b.hash
     );
-    Ok(u64::from(!is_equal))
+    Ok(usize::from(!is_equal))
 }

@@ -1,11 +1,11 @@
 //! The identity of a server. Two servers that `diff` did not start have IDs, names and URLs of their own, which their answers repeat.
 
 use detcd_proto::etcdserverpb as pb;
-use prost::Message as _;
 use prost_reflect::{DynamicMessage, Value};
 
 use super::answer::Answer;
-use crate::etcd::{PEER_ADDRESS, Server, encoded, path};
+use super::schema::{each_value, field_mut};
+use crate::etcd::{PEER_ADDRESS, Server, path};
 
 /// Placeholders for member IDs begin here. Workloads use smaller and larger numbers.
 const FIRST_ID: u64 = 1 << 50;
@@ -18,11 +18,10 @@ pub struct Identity {
 
 impl Identity {
     pub async fn ask(server: &Server) -> Result<Identity, String> {
-        let request = encoded(&pb::MemberListRequest { linearizable: true });
-        let answer = server.connection.unary(path::MEMBER_LIST, &Vec::new(), request).await;
-        let answer = answer.map_err(|status| format!("{}: {}", server.address(), status.message()))?;
-        let list = pb::MemberListResponse::decode(answer)
-            .map_err(|error| format!("{}: {error}", server.address()))?;
+        let request = pb::MemberListRequest { linearizable: true };
+        let answer = server.connection.call(path::MEMBER_LIST, &Vec::new(), &request).await;
+        let list: pb::MemberListResponse =
+            answer.map_err(|status| format!("{}: {}", server.address(), status.message()))?;
         Ok(Identity::of(list.members))
     }
 
@@ -51,11 +50,8 @@ impl Identity {
         }
         for message in &mut answer.messages {
             each_value(message, &mut |value| self.hide_value(value));
-            if let Some(Value::List(members)) = message
-                .has_field_by_name("members")
-                .then(|| message.get_field_by_name_mut("members"))
-                .flatten()
-                .filter(|_| path.starts_with("/etcdserverpb.Cluster/"))
+            if path.starts_with("/etcdserverpb.Cluster/")
+                && let Some(Value::List(members)) = field_mut(message, "members")
             {
                 members.iter_mut().for_each(hide_name);
                 members.sort_by_key(id);
@@ -92,17 +88,4 @@ fn hide_name(member: &mut Value) {
 fn id(member: &Value) -> u64 {
     let id = member.as_message().and_then(|member| member.get_field_by_name("ID")?.as_u64());
     id.unwrap_or_default()
-}
-
-/// Visits the numbers and texts of a message, at any depth.
-fn each_value(message: &mut DynamicMessage, visit: &mut impl FnMut(&mut Value)) {
-    message.fields_mut().for_each(|(_, value)| each_part(value, visit));
-}
-
-fn each_part(value: &mut Value, visit: &mut impl FnMut(&mut Value)) {
-    match value {
-        Value::Message(message) => message.fields_mut().for_each(|(_, value)| each_part(value, visit)),
-        Value::List(values) => values.iter_mut().for_each(|value| each_part(value, visit)),
-        value => visit(value),
-    }
 }

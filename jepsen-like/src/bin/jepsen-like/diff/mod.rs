@@ -23,10 +23,10 @@ use std::cell::{Cell, RefCell};
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum as _};
+use futures_util::{TryStreamExt as _, stream::FuturesUnordered};
 
 use self::generate::{Area, Workload};
 use self::report::{Findings, Summary};
@@ -97,19 +97,7 @@ Examples:
 
 Exit codes: 0 no difference, 1 a difference, 2 no result.";
 
-pub async fn run(args: &DiffArgs) -> ExitCode {
-    match compare(args).await {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::from(exit_code::VIOLATION),
-        Err(error) => {
-            eprintln!("jepsen-like: {error}");
-            ExitCode::from(exit_code::NO_RESULT)
-        }
-    }
-}
-
-/// The number of kinds of mismatches.
-async fn compare(args: &DiffArgs) -> Result<usize, String> {
+pub async fn run(args: &DiffArgs) -> Result<ExitCode, String> {
     let targets = [Target::parse(&args.a, &args.tls)?, Target::parse(&args.b, &args.tls)?];
     let release = targets[0].release().await?.min(targets[1].release().await?);
     let areas = if args.only.is_empty() { Area::value_variants().to_vec() } else { args.only.clone() };
@@ -150,15 +138,15 @@ async fn compare(args: &DiffArgs) -> Result<usize, String> {
                 }
             }
         }
-        Ok(())
+        Ok::<(), String>(())
     };
     let workers = (0..args.jobs.min(args.calls.div_ceil(calls_per_round))).map(worker);
-    try_join_all(workers.collect()).await?;
+    workers.collect::<FuturesUnordered<_>>().try_collect::<()>().await?;
     let progress = progress.into_inner();
     progress.clear();
     let Findings { summary, kinds } = findings.into_inner();
     println!("{}", summary.text(&kinds, release, progress.begin.elapsed()));
-    Ok(kinds.len())
+    Ok(exit_code::of(kinds.len(), 0))
 }
 
 /// The text of a mismatch, after shrinking its steps if the round can be repeated.
@@ -181,28 +169,6 @@ async fn describe(
     let again = rounds.run(&small.steps, |pair, step, _| lines.push(pair.describe(step))).await?;
     let mismatch = again.map_or(small.mismatch, |(_, mismatch)| mismatch);
     Ok(report::mismatch(seed, at, &lines, &mismatch))
-}
-
-/// Runs all futures to the end, or until one fails.
-async fn try_join_all<F: Future<Output = Result<(), String>>>(futures: Vec<F>) -> Result<(), String> {
-    let mut running: Vec<_> = futures.into_iter().map(Box::pin).collect();
-    std::future::poll_fn(move |context| {
-        let mut failed = None;
-        running.retain_mut(|future| match future.as_mut().poll(context) {
-            Poll::Ready(Ok(())) => false,
-            Poll::Ready(Err(error)) => {
-                failed = Some(error);
-                false
-            }
-            Poll::Pending => true,
-        });
-        match failed {
-            Some(error) => Poll::Ready(Err(error)),
-            None if running.is_empty() => Poll::Ready(Ok(())),
-            None => Poll::Pending,
-        }
-    })
-    .await
 }
 
 /// The steps of one round with `calls` calls.

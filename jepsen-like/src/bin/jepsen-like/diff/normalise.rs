@@ -4,6 +4,7 @@
 use prost_reflect::{DynamicMessage, Value};
 
 use super::answer::Answer;
+use super::schema::field_mut;
 use crate::etcd::path;
 
 /// Numbers that depend on a server's files or history. Only their presence is compared.
@@ -67,11 +68,6 @@ impl Normaliser {
             only_presence(header, "member_id");
         }
     }
-}
-
-/// Returns only fields that are set, since access through `get_field_by_name_mut` would set them.
-fn field_mut<'m>(message: &'m mut DynamicMessage, name: &str) -> Option<&'m mut Value> {
-    if message.has_field_by_name(name) { message.get_field_by_name_mut(name) } else { None }
 }
 
 fn field_i64(message: &DynamicMessage, name: &str) -> i64 {

@@ -5,6 +5,8 @@
 
 use prost_reflect::{DynamicMessage, Value};
 
+use super::schema::each_value;
+
 const NEWEST: i64 = 1 << 62;
 const COMPACTED: i64 = NEWEST + (1 << 61);
 const SPAN: i64 = 1 << 20;
@@ -41,17 +43,10 @@ impl Revisions {
 
     /// Resolves every number of a message.
     pub fn resolve_all(&self, message: &mut DynamicMessage) {
-        for (_, value) in message.fields_mut() {
-            self.resolve_value(value);
-        }
-    }
-
-    fn resolve_value(&self, value: &mut Value) {
-        match value {
-            Value::I64(number) => *number = self.resolve(*number),
-            Value::Message(message) => self.resolve_all(message),
-            Value::List(values) => values.iter_mut().for_each(|value| self.resolve_value(value)),
-            _ => {}
-        }
+        each_value(message, &mut |value| {
+            if let Value::I64(number) = value {
+                *number = self.resolve(*number);
+            }
+        });
     }
 }

@@ -1,7 +1,6 @@
 //! The output of `diff`: counts by method, and each new mismatch with the steps that lead to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::known_differences::KNOWN;
@@ -73,30 +72,18 @@ impl Summary {
 
     /// `release` is the older one of the two servers.
     pub fn text(&self, kinds: &BTreeMap<String, u64>, release: Release, took: Duration) -> String {
-        let mut text = String::new();
-        let mut line = |arguments: std::fmt::Arguments<'_>| {
-            writeln!(text, "{arguments}").expect("writing to a String cannot fail");
-        };
-        let mut all = Row::default();
-        line(format_args!(
+        let mut lines = vec![format!(
             "{:44} {:>9} {:>9} {:>13} {:>9}",
             "METHOD", "SAME", "KNOWN", "UNIMPLEMENTED", "DIFFERENT"
-        ));
-        let rows = self.rows.iter().map(|(path, row)| (path.trim_start_matches('/'), *row));
-        for (path, row) in rows {
-            line(format_args!(
-                "{path:44} {:>9} {:>9} {:>13} {:>9}",
-                row.same, row.known, row.unimplemented, row.different
-            ));
-            all.same += row.same;
-            all.known += row.known;
-            all.unimplemented += row.unimplemented;
-            all.different += row.different;
+        )];
+        for (path, Row { same, known, unimplemented, different }) in &self.rows {
+            let path = path.trim_start_matches('/');
+            lines.push(format!("{path:44} {same:>9} {known:>9} {unimplemented:>13} {different:>9}"));
         }
-        line(format_args!(""));
+        lines.push(String::new());
         for entry in KNOWN {
             if let Some(count) = self.known.get(entry.name) {
-                line(format_args!("known difference, {count} times: {}: {}", entry.name, entry.reason));
+                lines.push(format!("known difference, {count} times: {}: {}", entry.name, entry.reason));
             }
         }
         let unused: Vec<&str> = KNOWN
@@ -105,22 +92,23 @@ impl Summary {
             .map(|entry| entry.name)
             .collect();
         if !unused.is_empty() {
-            line(format_args!("known differences that did not occur: {}", unused.join(", ")));
+            lines.push(format!("known differences that did not occur: {}", unused.join(", ")));
         }
         for (kind, times) in kinds {
-            line(format_args!("different in {times} rounds: {kind}"));
+            lines.push(format!("different in {times} rounds: {kind}"));
         }
+        let all = |count: fn(&Row) -> u64| self.rows.values().map(count).sum::<u64>();
         let rate = self.calls as f64 / took.as_secs_f64().max(0.001);
-        line(format_args!(
+        lines.push(format!(
             "{} calls in {:.0} s ({rate:.0} a second): {} the same, {} known differences, {} unimplemented, {} different",
             self.calls,
             took.as_secs_f64(),
-            all.same,
-            all.known,
-            all.unimplemented,
-            all.different
+            all(|row| row.same),
+            all(|row| row.known),
+            all(|row| row.unimplemented),
+            all(|row| row.different)
         ));
-        text
+        lines.join("\n") + "\n"
     }
 }
 
@@ -129,11 +117,10 @@ pub fn mismatch(seed: u64, at: usize, steps: &[String], mismatch: &Mismatch) -> 
     let mut text = format!("DIFFERENT: seed {seed}, step {at}: {}\n", mismatch.fingerprint());
     let hidden = steps.len().saturating_sub(STEPS_MAX);
     if hidden > 0 {
-        writeln!(text, "  … {hidden} earlier steps; a longer --shrink removes more of them")
-            .expect("writing to a String cannot fail");
+        text += &format!("  … {hidden} earlier steps; a longer --shrink removes more of them\n");
     }
     for (number, line) in steps.iter().enumerate().skip(hidden) {
-        writeln!(text, "  {:2}. {line}", number + 1).expect("writing to a String cannot fail");
+        text += &format!("  {:2}. {line}\n", number + 1);
     }
     text + &answers(mismatch)
 }
@@ -150,16 +137,15 @@ fn answers(mismatch: &Mismatch) -> String {
             } else {
                 String::new()
             };
-            writeln!(text, "  {name}: {hidden}{line}").expect("writing to a String cannot fail");
+            text += &format!("  {name}: {hidden}{line}\n");
         }
     }
     let side = |value: &Option<String>| value.clone().unwrap_or_else(|| "(nothing)".to_owned());
     for difference in mismatch.differences.iter().take(20) {
-        writeln!(text, "  ≠ {}: a {}, b {}", difference.path, side(&difference.a), side(&difference.b))
-            .expect("writing to a String cannot fail");
+        text += &format!("  ≠ {}: a {}, b {}\n", difference.path, side(&difference.a), side(&difference.b));
     }
     for exit in &mismatch.exits {
-        writeln!(text, "  {exit}").expect("writing to a String cannot fail");
+        text += &format!("  {exit}\n");
     }
     text
 }

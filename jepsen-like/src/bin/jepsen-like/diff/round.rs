@@ -13,6 +13,7 @@ use super::schema::Schema;
 use super::shrink::Found;
 use super::step::Step;
 use crate::etcd::{Release, Server, Target};
+use crate::util::at_path;
 
 pub struct Rounds {
     pub schema: Schema,
@@ -83,7 +84,7 @@ impl Rounds {
         }
         pair.close().await?;
         if !self.keep && is_repeatable {
-            std::fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+            std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
         }
         Ok(found)
     }

@@ -1,7 +1,7 @@
 //! Descriptors of etcd's messages and services. Answers are compared by descriptor, so that no field is forgotten.
 
 use bytes::Bytes;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
 use protox::Compiler;
 use protox::file::{File, FileResolver};
 
@@ -67,4 +67,21 @@ impl Schema {
     pub fn decode(&self, kind: MessageDescriptor, bytes: Bytes) -> Result<DynamicMessage, String> {
         DynamicMessage::decode(kind, bytes).map_err(|error| error.to_string())
     }
+}
+
+/// Returns only fields that are set, since access through `get_field_by_name_mut` would set them.
+pub fn field_mut<'m>(message: &'m mut DynamicMessage, name: &str) -> Option<&'m mut Value> {
+    if message.has_field_by_name(name) { message.get_field_by_name_mut(name) } else { None }
+}
+
+/// Visits the numbers and texts of a message, at any depth.
+pub fn each_value(message: &mut DynamicMessage, visit: &mut dyn FnMut(&mut Value)) {
+    fn descend(value: &mut Value, visit: &mut dyn FnMut(&mut Value)) {
+        match value {
+            Value::Message(message) => each_value(message, visit),
+            Value::List(values) => values.iter_mut().for_each(|value| descend(value, visit)),
+            value => visit(value),
+        }
+    }
+    message.fields_mut().for_each(|(_, value)| descend(value, visit));
 }

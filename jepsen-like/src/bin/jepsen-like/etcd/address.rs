@@ -18,6 +18,8 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::codegen::http::{Uri, uri::Authority};
 use tonic::codegen::{BoxFuture, Service};
 
+use crate::util::at_path;
+
 /// The files for TLS servers that are already running, as etcdctl has them.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClientFiles {
@@ -37,7 +39,7 @@ impl ClientFiles {
         let cacert = self.cacert.as_ref().ok_or("servers at https:// need --cacert")?;
         let mut roots = RootCertStore::empty();
         for authority in certificates(cacert)? {
-            roots.add(authority).map_err(|error| format!("{}: {error}", cacert.display()))?;
+            roots.add(authority).map_err(at_path(cacert))?;
         }
         let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()

@@ -8,6 +8,7 @@ use rcgen::{
 };
 
 use super::address::{ClientFiles, ClientTls};
+use crate::util::at_path;
 
 /// The name in the client certificate. With authentication, calls without a token have the permissions of this user, which
 /// the workloads of `diff` create and delete, and the JSON gateway rejects every call.
@@ -25,7 +26,7 @@ pub struct Certificates {
 impl Certificates {
     /// Writes new certificates and their keys to `folder`.
     pub fn issue(folder: &Path) -> Result<Certificates, String> {
-        std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        std::fs::create_dir_all(folder).map_err(at_path(folder))?;
         write_all(folder).map_err(|error| format!("certificates in {}: {error}", folder.display()))?;
         let file = |name| Some(folder.join(name));
         let files =

@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 
 use clap::{Args, ValueEnum};
 
-use crate::exit_code;
+use crate::util::at_path;
 
 /// Fetches a real etcd and prints the folder with its binaries
 #[derive(Args)]
@@ -39,17 +39,9 @@ impl Version {
     }
 }
 
-pub fn run(args: &FetchArgs) -> ExitCode {
-    match fetch(args.version, &args.dir) {
-        Ok(folder) => {
-            println!("{}", folder.display());
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("jepsen-like: {error}");
-            ExitCode::from(exit_code::NO_RESULT)
-        }
-    }
+pub fn run(args: &FetchArgs) -> Result<ExitCode, String> {
+    println!("{}", fetch(args.version, &args.dir)?.display());
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The folder with the binaries of `version`, below `dir`.
@@ -62,7 +54,7 @@ pub fn fetch(version: Version, dir: &Path) -> Result<PathBuf, String> {
     if !binaries.join("etcdctl").exists() {
         // Another process may be fetching the same version: the rename makes a complete folder appear at once.
         let fresh = dir.join(format!("{}.{}", version.name(), std::process::id()));
-        std::fs::create_dir_all(&fresh).map_err(|error| format!("{}: {error}", fresh.display()))?;
+        std::fs::create_dir_all(&fresh).map_err(at_path(&fresh))?;
         match version {
             Version::V3_5 => from_pypi(&fresh),
             Version::V3_4 => from_debian(&fresh),

@@ -7,7 +7,6 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::{InvalidUri, PathAndQuery};
-use tonic::codegen::tokio_stream::Stream;
 use tonic::metadata::{Ascii, MetadataKey, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
@@ -66,6 +65,17 @@ impl Connection {
         }
     }
 
+    /// A unary call with typed messages.
+    pub async fn call<A: Message + Default>(
+        &self,
+        path: &'static str,
+        metadata: &Metadata,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        let answer = self.unary(path, metadata, encoded(request)).await?;
+        A::decode(answer).map_err(|error| Status::internal(error.to_string()))
+    }
+
     /// Opens a stream, without waiting for the server.
     pub fn stream(&self, path: &'static str, metadata: Metadata) -> CallStream {
         let (requests, outgoing) = mpsc::unbounded_channel();
@@ -84,11 +94,12 @@ impl Connection {
         &self,
         path: &'static str,
         metadata: &Metadata,
-        outgoing: mpsc::UnboundedReceiver<Bytes>,
+        mut outgoing: mpsc::UnboundedReceiver<Bytes>,
         incoming: &mpsc::UnboundedSender<Received>,
     ) -> Result<(), Status> {
         let mut grpc = self.ready().await?;
-        let request = with_metadata(Request::new(Outgoing(outgoing)), metadata)?;
+        let outgoing = futures_util::stream::poll_fn(move |context| outgoing.poll_recv(context));
+        let request = with_metadata(Request::new(outgoing), metadata)?;
         let response = grpc.streaming(request, PathAndQuery::from_static(path), Raw).await?;
         let mut messages = response.into_inner();
         while let Some(bytes) = messages.message().await? {
@@ -153,19 +164,6 @@ fn with_metadata<T>(mut request: Request<T>, metadata: &Metadata) -> Result<Requ
         request.metadata_mut().append(key, value);
     }
     Ok(request)
-}
-
-struct Outgoing(mpsc::UnboundedReceiver<Bytes>);
-
-impl Stream for Outgoing {
-    type Item = Bytes;
-
-    fn poll_next(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<Bytes>> {
-        self.0.poll_recv(context)
-    }
 }
 
 /// Passes bytes through.

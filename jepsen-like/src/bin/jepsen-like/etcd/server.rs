@@ -13,6 +13,7 @@ use super::address::{Address, ClientFiles, HTTP1};
 use super::certificates::Certificates;
 use super::fetch::{self, Version};
 use super::rpc::Connection;
+use crate::util::at_path;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STARTS_MAX: u32 = 3;
@@ -76,7 +77,7 @@ impl Target {
         let (text, prefix, name) = match self {
             Target::Program { path, .. } => {
                 let output = Command::new(path).arg("--version").output().await;
-                let output = output.map_err(|error| format!("{}: {error}", path.display()))?;
+                let output = output.map_err(at_path(path))?;
                 let text = String::from_utf8_lossy(&output.stdout).into_owned();
                 (text, "etcd Version: ", path.display().to_string())
             }
@@ -128,10 +129,9 @@ impl Server {
     async fn start(program: &Path, folder: &Path, tls: bool) -> Result<Server, String> {
         let io_error = |what: &str, error: std::io::Error| format!("{what}: {error}");
         if folder.exists() {
-            std::fs::remove_dir_all(folder)
-                .map_err(|error| io_error(&folder.display().to_string(), error))?;
+            std::fs::remove_dir_all(folder).map_err(at_path(folder))?;
         }
-        std::fs::create_dir_all(folder).map_err(|error| io_error(&folder.display().to_string(), error))?;
+        std::fs::create_dir_all(folder).map_err(at_path(folder))?;
         let certificates = tls.then(|| Certificates::issue(&folder.join("tls"))).transpose()?;
         let scheme = if tls { "https" } else { "http" };
         let peer_url = format!("{scheme}://{PEER_ADDRESS}");
@@ -159,7 +159,7 @@ impl Server {
             .stderr(errors)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| io_error(&program.display().to_string(), error))?;
+            .map_err(at_path(program))?;
         let address =
             Address::new(format!("127.0.0.1:{client}"), certificates.map(|certificates| certificates.client));
         let begin = Instant::now();

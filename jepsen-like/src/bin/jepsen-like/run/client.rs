@@ -105,7 +105,7 @@ impl Client {
     /// Sends a request and returns its outcome, or `None` if the member cannot be reached.
     pub async fn send(&mut self, request: Request) -> Option<Outcome> {
         let connection = self.connection().await?;
-        let timeout = Duration::from_millis(self.rng.within(TIMEOUT_MS.0, TIMEOUT_MS.1).unsigned_abs());
+        let timeout = self.rng.millis(TIMEOUT_MS);
         let id = self.context.recorder.call(self.number, request.clone());
         let outcome = match tokio::time::timeout(timeout, execute(&connection, &request)).await {
             Ok(Ok(response)) => Outcome::Ok(response),

@@ -10,6 +10,7 @@ use tokio::process::{Child, Command};
 
 use super::links::{Links, Proxy};
 use crate::etcd::{Address, Certificates, log_tail};
+use crate::util::at_path;
 
 /// A member that does not stop within this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -194,13 +195,12 @@ impl Cluster {
     }
 
     fn spawn(&mut self, member: usize, environment: &[(&str, String)]) -> Result<(), String> {
-        let io_error = |what: &Path, error: std::io::Error| format!("{}: {error}", what.display());
         let port = || unused_port().map_err(|error| format!("no port: {error}"));
         let (client, peer) = (port()?, port()?);
         let path = self.log(member);
         let log = std::fs::File::options().create(true).append(true).open(&path);
-        let log = log.map_err(|error| io_error(&path, error))?;
-        let errors = log.try_clone().map_err(|error| io_error(&path, error))?;
+        let log = log.map_err(at_path(&path))?;
+        let errors = log.try_clone().map_err(at_path(&path))?;
         let slot = &self.slots[member];
         let mut command = Command::new(&self.program);
         // Members inherit the environment, but no settings of etcd.
@@ -228,7 +228,7 @@ impl Cluster {
             // An interrupt at the terminal must not reach the members: this program stops them itself.
             .process_group(0)
             .kill_on_drop(true);
-        let child = command.spawn().map_err(|error| io_error(&self.program, error))?;
+        let child = command.spawn().map_err(at_path(&self.program))?;
         self.links.process(member, child.id().unwrap_or(0));
         let slot = &mut self.slots[member];
         slot.client.forward_to(client);
@@ -288,7 +288,7 @@ impl Cluster {
     /// Makes room for a new, empty member. The old one must be down; its data is deleted.
     pub fn replace(&mut self, member: usize) -> Result<(), String> {
         let data = self.data(member);
-        std::fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
+        std::fs::remove_dir_all(&data).map_err(at_path(&data))?;
         self.slots[member].predecessors += 1;
         let all: Vec<usize> = (0..self.len()).collect();
         self.slots[member].initial_cluster =

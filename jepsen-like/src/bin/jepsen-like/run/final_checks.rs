@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use detcd_jepsen_like::history::{Outcome, RangeRequest, Request, Response};
+use detcd_jepsen_like::history::{Outcome, Request, Response};
 use detcd_proto::etcdserverpb as pb;
 
 use super::checkers::Observations;
 use super::client::{Client, ClientContext};
 use super::nemesis::{FaultInjector, ask};
-use super::workload::{EVERYTHING, prefix_end};
+use super::workload::{EVERYTHING, prefix_range};
 use crate::etcd::path;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -38,9 +38,8 @@ pub async fn run(
 
 async fn read_all(context: &Arc<ClientContext>, member: usize, name: &str) -> Result<(), String> {
     let mut client = Client::pinned(context, READER + member as u32, member);
-    let everything =
-        RangeRequest { key: vec![0], range_end: prefix_end(EVERYTHING), ..RangeRequest::default() };
-    until(async || match client.send(Request::Range(everything.clone())).await {
+
+    until(async || match client.send(prefix_range(EVERYTHING)).await {
         Some(Outcome::Ok(_)) => Ok(()),
         Some(other) => Err(format!("{name} does not answer: {other:?}")),
         None => Err(format!("{name} does not answer")),

@@ -5,7 +5,7 @@
 //! later, like packets that TCP retransmits.
 
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::rng::Rng;
+use crate::util::Locked as _;
 
 /// The state of a link in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,7 +100,7 @@ impl Links {
         let port = listener.local_addr()?.port();
         let target = Arc::new(AtomicU16::new(0));
         let (table, processes, leads_to) = (self.table.subscribe(), self.processes.clone(), target.clone());
-        let mut rng = Rng::new(self.seed.lock().unwrap_or_else(PoisonError::into_inner).below(u64::MAX));
+        let mut rng = Rng::new(self.seed.locked().below(u64::MAX));
         tokio::spawn(async move {
             loop {
                 // `accept` fails if no descriptor is free, or if the caller has already left.
@@ -114,21 +115,14 @@ impl Links {
                     Endpoint::Clients
                 };
                 let target = leads_to.load(Ordering::Relaxed);
-                let ways = [
-                    Direction {
-                        from,
-                        to: Endpoint::Member(member),
-                        table: table.clone(),
-                        rng: Rng::new(rng.below(u64::MAX)),
-                    },
-                    Direction {
-                        from: Endpoint::Member(member),
-                        to: from,
-                        table: table.clone(),
-                        rng: Rng::new(rng.below(u64::MAX)),
-                    },
-                ];
-                tokio::spawn(carry(caller, target, ways));
+                let to = Endpoint::Member(member);
+                let directions = [(from, to), (to, from)].map(|(from, to)| Direction {
+                    from,
+                    to,
+                    table: table.clone(),
+                    rng: Rng::new(rng.below(u64::MAX)),
+                });
+                tokio::spawn(carry(caller, target, directions));
             }
         });
         Ok(Proxy { port, target })

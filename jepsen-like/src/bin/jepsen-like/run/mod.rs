@@ -17,11 +17,9 @@ mod workload;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Args, ValueEnum as _};
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::checkers::{Observations, Watcher};
 use self::client::{Client, ClientContext};
@@ -32,7 +30,8 @@ use self::proxy::GrpcProxy;
 use self::recorder::Recorder;
 use self::workload::{EVERYTHING, Workload};
 use crate::etcd::{Certificates, Target, TlsArgs};
-use crate::exit_code;
+use crate::interrupt;
+use crate::util::at_path;
 
 /// Runs a cluster of real processes, injects faults, and checks what its clients saw
 #[derive(Args)]
@@ -141,41 +140,13 @@ fn span(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_secs(number.saturating_mul(seconds)))
 }
 
-pub async fn run(args: &RunArgs) -> ExitCode {
-    let Ok(mut signals) = end_signals().into_iter().map(signal).collect::<std::io::Result<Vec<_>>>() else {
-        eprintln!("jepsen-like: cannot handle signals");
-        return ExitCode::from(exit_code::NO_RESULT);
-    };
-    let interrupted = std::future::poll_fn(|context| {
-        let is_received = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-        if is_received { Poll::Ready(()) } else { Poll::Pending }
-    });
+pub async fn run(args: &RunArgs) -> Result<ExitCode, String> {
+    let interrupted = interrupt::listen().map_err(|_| "cannot handle signals")?;
     // Dropping the run kills its members.
-    let result = tokio::select! {
+    tokio::select! {
         result = run_cluster(args) => result,
         () = interrupted => Err("interrupted; the members were killed".to_owned()),
-    };
-    result.unwrap_or_else(|error| {
-        eprintln!("jepsen-like: {error}");
-        ExitCode::from(exit_code::NO_RESULT)
-    })
-}
-
-/// Signals that end the run. The members have process groups of their own and do not receive them.
-pub fn end_signals() -> Vec<SignalKind> {
-    let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit()];
-    // `nohup` makes a process ignore the hangup.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if !ignores_hangup(&status) {
-        kinds.push(SignalKind::hangup());
     }
-    kinds
-}
-
-/// Reads the mask of ignored signals in /proc/PID/status. SIGHUP is its first bit.
-fn ignores_hangup(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
 
 async fn run_cluster(args: &RunArgs) -> Result<ExitCode, String> {
@@ -337,7 +308,7 @@ pub fn folder(requested: Option<&Path>, seed: u64) -> Result<PathBuf, String> {
             free.next().expect("numbers do not end")
         }
     };
-    std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    std::fs::create_dir_all(&folder).map_err(at_path(&folder))?;
     // A mount needs an absolute path.
-    folder.canonicalize().map_err(|error| format!("{}: {error}", folder.display()))
+    folder.canonicalize().map_err(at_path(&folder))
 }

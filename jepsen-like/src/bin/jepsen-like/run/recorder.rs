@@ -1,9 +1,11 @@
 //! Records the history of a run.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use detcd_jepsen_like::history::{History, OpId, Outcome, Request, Response};
+
+use crate::util::Locked as _;
 
 /// The client number of events that watchers received.
 pub const WATCH_CLIENT: u32 = 1_000;
@@ -23,26 +25,20 @@ impl Recorder {
         Recorder(Arc::new(Mutex::new(Inner { history: History::new(), start: Instant::now(), last: 0 })))
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     pub fn now(&self) -> u64 {
-        self.with(Inner::now)
+        self.0.locked().now()
     }
 
     pub fn call(&self, client: u32, request: Request) -> OpId {
-        self.with(|inner| {
-            let now = inner.now();
-            inner.history.call(client, now, request)
-        })
+        let mut inner = self.0.locked();
+        let now = inner.now();
+        inner.history.call(client, now, request)
     }
 
     pub fn ret(&self, id: OpId, outcome: Outcome) {
-        self.with(|inner| {
-            let now = inner.now();
-            inner.history.ret(id, now, outcome);
-        });
+        let mut inner = self.0.locked();
+        let now = inner.now();
+        inner.history.ret(id, now, outcome);
     }
 
     /// Records an event that a watcher received, as a read at its revision.
@@ -52,12 +48,12 @@ impl Recorder {
     }
 
     pub fn len(&self) -> usize {
-        self.with(|inner| inner.history.len())
+        self.0.locked().history.len()
     }
 
     /// Takes the history. Calls without an answer stay so.
     pub fn take(&self) -> History {
-        self.with(|inner| std::mem::take(&mut inner.history))
+        std::mem::take(&mut self.0.locked().history)
     }
 }
 

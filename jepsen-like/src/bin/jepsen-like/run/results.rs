@@ -17,6 +17,7 @@ use super::checkers::{Observations, Watcher};
 use super::console::print;
 use super::recorder::WATCH_CLIENT;
 use crate::exit_code;
+use crate::util::at_path;
 
 /// The time limit for a search in lists or sets.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
@@ -55,7 +56,7 @@ pub fn report(
     let RunInfo { folder, facts, faults, data, broken } = info;
     let write = |name: &str, bytes: &[u8]| {
         let path = folder.join(name);
-        std::fs::write(&path, bytes).map_err(|error| format!("{}: {error}", path.display()))
+        std::fs::write(&path, bytes).map_err(at_path(&path))
     };
     let mut file = Vec::new();
     jsonl::write(history, &mut file).map_err(|error| error.to_string())?;
@@ -110,10 +111,10 @@ pub fn report(
     let sections: Vec<Section<'_>> = std::iter::once(whole).chain(single).collect();
     write("report.html", report::page(&sections).as_bytes())?;
 
-    let (word, code) = match (wrong, open) {
-        (0, 0) => ("legal   ", ExitCode::SUCCESS),
-        (0, _) => ("unknown ", ExitCode::from(exit_code::NO_RESULT)),
-        _ => ("ILLEGAL ", ExitCode::from(exit_code::VIOLATION)),
+    let word = match (wrong, open) {
+        (0, 0) => "legal   ",
+        (0, _) => "unknown ",
+        _ => "ILLEGAL ",
     };
     let first =
         overall.verdict.violation().map_or("", |violation| violation.text.lines().next().unwrap_or(""));
@@ -131,10 +132,10 @@ pub fn report(
     }
     if wrong + open == 0 && !keep {
         for folder in data.iter().filter(|folder| folder.exists()) {
-            std::fs::remove_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+            std::fs::remove_dir_all(folder).map_err(at_path(folder))?;
         }
     }
-    Ok(code)
+    Ok(exit_code::of(wrong, open))
 }
 
 /// The linearizability of all requests, checked by revisions.

@@ -5,7 +5,7 @@ use detcd_jepsen_like::history::History;
 
 use super::checkers::Observations;
 use super::results::{self, RunInfo};
-use super::{RunArgs, ignores_hangup, run_cluster};
+use super::{RunArgs, run_cluster};
 
 #[derive(Parser)]
 struct Cli {
@@ -54,11 +54,4 @@ fn a_run_that_stops_early_is_never_legal() {
     let observations = Observations::default();
     observations.note("members", Err("m1 ended by itself".to_owned()));
     assert_eq!(code(Some("there is no leader"), &observations), is(1));
-}
-
-#[test]
-fn an_ignored_hangup_is_recognised() {
-    assert!(ignores_hangup("Name:\tx\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000000\n"));
-    assert!(!ignores_hangup("Name:\tx\nSigIgn:\t0000000000001000\nSigCgt:\t0000000000000001\n"));
-    assert!(!ignores_hangup(""));
 }

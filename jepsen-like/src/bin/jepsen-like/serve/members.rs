@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use detcd_proto::{Message, etcdserverpb as pb};
 
-use crate::etcd::{Address, Connection, Metadata, encoded, log_tail, path};
+use crate::etcd::{Address, Connection, Metadata, log_tail, path};
 use crate::run::cluster::{Cluster, Settings};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,9 +75,7 @@ impl Members {
         request: &Q,
     ) -> Result<A, String> {
         let connection = Connection::connect(&self.addresses[member]).await?;
-        let answer = connection.unary(method, &Metadata::new(), encoded(request)).await;
-        let answer = answer.map_err(|status| status.message().to_owned())?;
-        A::decode(answer).map_err(|error| error.to_string())
+        connection.call(method, &Metadata::new(), request).await.map_err(|status| status.message().to_owned())
     }
 
     /// The latest revision.

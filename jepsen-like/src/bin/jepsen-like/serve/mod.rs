@@ -18,15 +18,14 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
-use std::task::Poll;
 
 use clap::{Args, ValueEnum as _};
-use tokio::signal::unix::signal;
 
 use self::faults::{Fault, Faults};
 use self::session::Session;
 use crate::etcd::{Target, TlsArgs};
-use crate::{exit_code, run};
+use crate::util::at_path;
+use crate::{exit_code, interrupt, run};
 
 /// Serves a real cluster that fails, and says what your application did wrong
 #[derive(Args)]
@@ -83,20 +82,8 @@ fn kinds(text: &str) -> Result<Kinds, String> {
     }))
 }
 
-pub async fn run(args: &ServeArgs) -> ExitCode {
-    serve(args).await.unwrap_or_else(|error| {
-        eprintln!("jepsen-like: {error}");
-        ExitCode::from(exit_code::NO_RESULT)
-    })
-}
-
-async fn serve(args: &ServeArgs) -> Result<ExitCode, String> {
-    let signals = run::end_signals().into_iter().map(signal).collect::<std::io::Result<Vec<_>>>();
-    let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
-    let mut interrupted = std::future::poll_fn(|context| {
-        let is_received = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-        if is_received { Poll::Ready(()) } else { Poll::Pending }
-    });
+pub async fn run(args: &ServeArgs) -> Result<ExitCode, String> {
+    let mut interrupted = interrupt::listen().map_err(|error| format!("cannot handle signals: {error}"))?;
     let etcd = args.etcd.clone().unwrap_or_else(default_etcd);
     if etcd.contains("://") {
         return Err("--etcd must be a program, since this command starts its own members".to_owned());
@@ -147,7 +134,7 @@ async fn serve(args: &ServeArgs) -> Result<ExitCode, String> {
     };
     let crashed = members::ended(&mut cluster);
     for data in cluster.end().await? {
-        std::fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
+        std::fs::remove_dir_all(&data).map_err(at_path(&data))?;
     }
     // A command that cannot start leaves no data either.
     let status = status.transpose()?;
@@ -178,7 +165,7 @@ fn remove_earlier(folder: &Path) -> Result<(), String> {
     for path in entries {
         let removed =
             if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-        removed.map_err(|error| format!("{}: {error}", path.display()))?;
+        removed.map_err(at_path(&path))?;
     }
     Ok(())
 }

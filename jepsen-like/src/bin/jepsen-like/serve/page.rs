@@ -1,6 +1,6 @@
 //! The report of a session as one HTML page without external resources. It begins with the application's mistakes.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use super::judge::{Evidence, Finding};
 use super::record::{Record, Time};
@@ -10,100 +10,82 @@ const ROWS_MAX: usize = 5_000;
 
 pub fn page(facts: &str, findings: &[Finding], record: &Record) -> String {
     let mut page = String::from(HEAD);
+    body(&mut page, facts, findings, record).expect("writing to a String cannot fail");
+    page
+}
+
+fn body(page: &mut String, facts: &str, findings: &[Finding], record: &Record) -> fmt::Result {
     let verdict = match findings.len() {
         0 => "<h1 class=good>No mistake found</h1>".to_owned(),
         1 => "<h1 class=bad>The application made a mistake</h1>".to_owned(),
         many => format!("<h1 class=bad>The application made {many} mistakes</h1>"),
     };
-    add(&mut page, format_args!("{verdict}\n<p>{}</p>", escaped(facts)));
+    writeln!(page, "{verdict}\n<p>{}</p>", escaped(facts))?;
     for finding in findings {
-        add(&mut page, format_args!("<section><h2>{}</h2>", finding.rule));
-        add(&mut page, format_args!("<p>{}</p>", escaped(&finding.text)));
-        table(&mut page, &finding.evidence);
-        add(
-            &mut page,
-            format_args!("<p class=advice><b>Change:</b> {}</p></section>", escaped(finding.advice)),
-        );
+        writeln!(page, "<section><h2>{}</h2>", finding.rule)?;
+        writeln!(page, "<p>{}</p>", escaped(&finding.text))?;
+        table(page, &finding.evidence)?;
+        writeln!(page, "<p class=advice><b>Change:</b> {}</p></section>", escaped(finding.advice))?;
     }
-    timeline(&mut page, findings, record);
-    add(&mut page, format_args!("<h2>What was done to it</h2>"));
+    timeline(page, findings, record)?;
+    writeln!(page, "<h2>What was done to it</h2>")?;
     let faults = record.faults.iter().map(|fault| {
         let request = fault.call.map(|call| format!(" — {}", record.calls[call].text)).unwrap_or_default();
         Evidence { at: fault.at, text: format!("{}: {}{request}", fault.fault, fault.text) }
     });
-    table(&mut page, &faults.collect::<Vec<_>>());
-    add(&mut page, format_args!("<details><summary>All {} requests</summary>", record.calls.len()));
+    table(page, &faults.collect::<Vec<_>>())?;
+    writeln!(page, "<details><summary>All {} requests</summary>", record.calls.len())?;
     let requests = record.calls.iter().map(|call| Evidence {
         at: call.at,
         text: format!("client {} to m{}: {}: {}", call.client, call.member + 1, call.text, call.outcome()),
     });
-    table(&mut page, &requests.collect::<Vec<_>>());
-    page.push_str("</details></main></html>\n");
-    page
+    table(page, &requests.collect::<Vec<_>>())?;
+    writeln!(page, "</details></main></html>")
 }
 
-fn add(page: &mut String, text: std::fmt::Arguments<'_>) {
-    page.write_fmt(text).expect("writing to a String cannot fail");
-    page.push('\n');
-}
-
-fn table(page: &mut String, rows: &[Evidence]) {
+fn table(page: &mut String, rows: &[Evidence]) -> fmt::Result {
     page.push_str("<table>\n");
     for Evidence { at, text } in rows.iter().take(ROWS_MAX) {
-        add(page, format_args!("<tr><td>{:.3} s<td>{}", *at as f64 / 1e6, escaped(text)));
+        writeln!(page, "<tr><td>{:.3} s<td>{}", *at as f64 / 1e6, escaped(text))?;
     }
     page.push_str("</table>\n");
     match rows.len() {
-        0 => page.push_str("<p>Nothing.</p>\n"),
-        rows if rows > ROWS_MAX => {
-            add(page, format_args!("<p>{} more are in record.txt.</p>", rows - ROWS_MAX))
-        }
-        _ => {}
+        0 => writeln!(page, "<p>Nothing.</p>"),
+        rows if rows > ROWS_MAX => writeln!(page, "<p>{} more are in record.txt.</p>", rows - ROWS_MAX),
+        _ => Ok(()),
     }
 }
 
 /// Requests as ticks, with faults above and mistakes below.
-fn timeline(page: &mut String, findings: &[Finding], record: &Record) {
+fn timeline(page: &mut String, findings: &[Finding], record: &Record) -> fmt::Result {
     const WIDTH: f64 = 1000.0;
     let calls = || record.calls.iter().map(|call| call.at);
     let end = calls().chain(record.faults.iter().map(|fault| fault.at)).max().unwrap_or(0).max(1);
     let x = |at: Time| at as f64 * WIDTH / end as f64;
-    add(
+    writeln!(
         page,
-        format_args!(
-            "<svg viewBox=\"0 0 1000 46\" role=img aria-label=\"requests, faults and mistakes over time\">"
-        ),
-    );
+        "<svg viewBox=\"0 0 1000 46\" role=img aria-label=\"requests, faults and mistakes over time\">"
+    )?;
     for at in calls().take(ROWS_MAX) {
-        add(page, format_args!("<path class=call d=\"M{:.1} 18v10\"/>", x(at)));
+        writeln!(page, "<path class=call d=\"M{:.1} 18v10\"/>", x(at))?;
     }
     for fault in &record.faults {
         let text = escaped(&fault.text);
-        add(
-            page,
-            format_args!(
-                "<circle class=fault cx={:.1} cy=10 r=4><title>{text}</title></circle>",
-                x(fault.at)
-            ),
-        );
+        writeln!(page, "<circle class=fault cx={:.1} cy=10 r=4><title>{text}</title></circle>", x(fault.at))?;
     }
     for finding in findings {
         let text = escaped(&finding.text);
-        add(
+        writeln!(
             page,
-            format_args!(
-                "<circle class=mistake cx={:.1} cy=38 r=5><title>{text}</title></circle>",
-                x(finding.at)
-            ),
-        );
+            "<circle class=mistake cx={:.1} cy=38 r=5><title>{text}</title></circle>",
+            x(finding.at)
+        )?;
     }
-    add(
+    writeln!(
         page,
-        format_args!(
-            "</svg><p class=key>Yellow: faults. Lines: requests. Red: mistakes. {:.1} s in all.</p>",
-            end as f64 / 1e6
-        ),
-    );
+        "</svg><p class=key>Yellow: faults. Lines: requests. Red: mistakes. {:.1} s in all.</p>",
+        end as f64 / 1e6
+    )
 }
 
 /// Escapes text for HTML and XML, and replaces the characters that XML cannot hold.

@@ -10,6 +10,7 @@ use super::judge::{Finding, RULES, judge};
 use super::messages::span_text;
 use super::page::{escaped, page};
 use super::record::Record;
+use crate::util::at_path;
 
 /// The files of a report.
 pub const FILES: [&str; 4] = ["report.html", "junit.xml", "record.txt", "findings.json"];
@@ -22,7 +23,7 @@ pub fn report(folder: &Path, facts: &str, record: &Record) -> Result<usize, Stri
     let findings = judge(record);
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
-        std::fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+        std::fs::write(&path, text).map_err(at_path(&path))
     };
     write("report.html", &page(facts, &findings, record))?;
     write("junit.xml", &junit(facts, &findings))?;

@@ -1,7 +1,7 @@
 //! State that the proxies of a session share: the record, the faults, and the members.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::faults::{Fault, Faults};
 use super::members::Members;
 use super::record::{Answer, Call, Injected, Record, Request, Time, Told};
+use crate::util::Locked as _;
 
 /// A lease that does not end within this time is renewed by others.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,11 +49,11 @@ impl Session {
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.locked()
     }
 
     pub fn faults(&self) -> MutexGuard<'_, Faults> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+        self.faults.locked()
     }
 
     /// Notes a request and returns its number.

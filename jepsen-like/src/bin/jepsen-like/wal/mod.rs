@@ -12,6 +12,8 @@ use std::{
 use detcd_jepsen_like::history::Request;
 use detcd_proto::raftpb::{Entry, EntryType};
 
+use crate::util::at_path;
+
 /// All requests in the logs of these data directories. It is an error if the first entries are missing, or if the logs
 /// do not tell which requests took effect.
 pub fn requests(data: &[PathBuf]) -> Result<Vec<Request>, String> {
@@ -31,17 +33,16 @@ pub fn requests(data: &[PathBuf]) -> Result<Vec<Request>, String> {
 
 /// One member's entries by index. A later record at an index replaces all entries from there on.
 fn entries(wal: &Path) -> Result<BTreeMap<u64, Entry>, String> {
-    let io_error = |error: std::io::Error| format!("{}: {error}", wal.display());
     let mut files: Vec<PathBuf> = std::fs::read_dir(wal)
-        .map_err(io_error)?
+        .map_err(at_path(wal))?
         .map(|entry| entry.map(|entry| entry.path()))
         .collect::<Result<_, _>>()
-        .map_err(io_error)?;
+        .map_err(at_path(wal))?;
     files.retain(|file| file.extension().is_some_and(|end| end == "wal"));
     files.sort_unstable();
     let mut entries = BTreeMap::new();
     for file in files {
-        let bytes = std::fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let bytes = std::fs::read(&file).map_err(at_path(&file))?;
         for entry in segment::entries(&bytes) {
             entries.split_off(&entry.index);
             entries.insert(entry.index, entry);

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detcd_proto::etcdserverpb as pb;
-use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::side::Side;
 use crate::diff::step::Caller;
-use crate::etcd::{encoded, path};
+use crate::etcd::path;
 
 const POLL: Duration = Duration::from_millis(5);
 
@@ -28,12 +27,11 @@ impl BlockedCall {
     ) -> BlockedCall {
         let (connection, metadata) = (side.server.connection.clone(), side.metadata(caller, path));
         let task = tokio::spawn(async move { connection.unary(path, &metadata, request).await });
-        let count = encoded(&pb::RangeRequest { key: key.clone(), count_only: true, ..Default::default() });
+        let count = pb::RangeRequest { key: key.clone(), count_only: true, ..Default::default() };
         while !task.is_finished() {
             let metadata = side.metadata(caller, path::RANGE);
-            let found = side.server.connection.unary(path::RANGE, &metadata, count.clone()).await;
-            let found = found.ok().and_then(|bytes| pb::RangeResponse::decode(bytes).ok());
-            if found.is_none_or(|found| found.count > 0) {
+            let found = side.server.connection.call(path::RANGE, &metadata, &count).await;
+            if found.ok().is_none_or(|found: pb::RangeResponse| found.count > 0) {
                 break;
             }
             tokio::time::sleep(POLL).await;

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use detcd_proto::etcdserverpb as pb;
-use prost::Message as _;
 use prost_reflect::DynamicMessage;
 
 use super::watch_streams::WatchStreams;
 use crate::diff::identity::Identity;
 use crate::diff::step::{Caller, Token};
-use crate::etcd::{Metadata, Release, Server, encoded, path};
+use crate::etcd::{Metadata, Release, Server, path};
 
 const EXPIRY_POLL: Duration = Duration::from_millis(100);
 /// The shortest lease lives for two seconds. A server that still lists it after this long never expires it.
@@ -66,13 +65,13 @@ impl Side {
 
     /// Waits until the server no longer lists a lease. Its TTL reaches zero some time before its keys are deleted.
     pub async fn await_expiry(&self, caller: &Caller, lease: i64) {
-        let list = encoded(&pb::LeaseLeasesRequest {});
         let begin = Instant::now();
         while begin.elapsed() < EXPIRY_TIMEOUT {
             let metadata = self.metadata(caller, path::LEASE_LEASES);
-            let answer = self.server.connection.unary(path::LEASE_LEASES, &metadata, list.clone()).await;
-            let answer = answer.ok().and_then(|bytes| pb::LeaseLeasesResponse::decode(bytes).ok());
-            if answer.is_some_and(|answer| answer.leases.iter().all(|known| known.id != lease)) {
+            let request = pb::LeaseLeasesRequest {};
+            let answer: Result<pb::LeaseLeasesResponse, _> =
+                self.server.connection.call(path::LEASE_LEASES, &metadata, &request).await;
+            if answer.is_ok_and(|answer| answer.leases.iter().all(|known| known.id != lease)) {
                 break;
             }
             tokio::time::sleep(EXPIRY_POLL).await;

@@ -1,7 +1,9 @@
 //! Histories in Jepsen's format, for workloads whose operations are more than single requests.
 
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::util::Locked as _;
 
 /// One history, as the text of an EDN file.
 #[derive(Clone, Default)]
@@ -36,13 +38,13 @@ impl EdnHistory {
     }
 
     fn write(&self, process: u32, kind: &str, f: &str, value: &str) {
-        let mut text = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut text = self.0.locked();
         writeln!(text, "{{:process {process}, :type :{kind}, :f :{f}, :value {value}}}")
             .expect("a String takes everything");
     }
 
     pub fn text(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.locked().clone()
     }
 }
 
@@ -63,7 +65,7 @@ const ELEMENTS_MAX: u64 = 40;
 impl Sets {
     /// A new element, and the history and number of its set.
     pub fn element(&self) -> (u64, EdnHistory, u64) {
-        let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sets = self.0.locked();
         if sets.last().is_none_or(|set| set.elements == ELEMENTS_MAX) {
             let number = sets.len() as u64;
             sets.push(Set { number, ..Set::default() });
@@ -74,10 +76,10 @@ impl Sets {
     }
 
     pub fn newest(&self) -> Option<Set> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).last().cloned()
+        self.0.locked().last().cloned()
     }
 
     pub fn all(&self) -> Vec<Set> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.locked().clone()
     }
 }

@@ -4,55 +4,52 @@
 //! member. That every lease ends is checked once all faults are over (`closing`), however long that takes a busy
 //! machine.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use detcd_jepsen_like::check::lease::{self, Early};
+
+use crate::util::Locked as _;
 
 /// Times are in microseconds, as the history has them.
 #[derive(Clone, Default)]
 pub struct Leases(Arc<Mutex<lease::Leases>>);
 
 impl Leases {
-    fn with<T>(&self, f: impl FnOnce(&mut lease::Leases) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// A client asked at `asked` and was told that the lease has `ttl` seconds.
     pub fn promise(&self, id: i64, asked: u64, ttl: i64) -> Result<(), String> {
-        self.with(|leases| {
-            if let Some(before) = leases.gone_before(id, asked) {
-                return Err(format!(
-                    "lease {id} was gone for {} ms when somebody asked for it, and was told that it has {ttl} s",
-                    before / 1_000
-                ));
-            }
-            leases.promise(id, vec![asked], ttl.unsigned_abs() * 1_000_000);
-            Ok(())
-        })
+        let mut leases = self.0.locked();
+        if let Some(before) = leases.gone_before(id, asked) {
+            return Err(format!(
+                "lease {id} was gone for {} ms when somebody asked for it, and was told that it has {ttl} s",
+                before / 1_000
+            ));
+        }
+        leases.promise(id, vec![asked], ttl.unsigned_abs() * 1_000_000);
+        Ok(())
     }
 
     /// A client is about to revoke the lease or to delete its key.
     pub fn revoke(&self, id: i64) {
-        self.with(|leases| leases.revoke(id));
+        self.0.locked().revoke(id);
     }
 
     /// A watcher was told at `now` that the lease's key is deleted.
     pub fn end(&self, id: i64, now: u64) -> Result<(), String> {
-        self.with(|leases| {
-            let is_news = leases.end(id, now);
-            match leases.early(id, &[now]).filter(|_| is_news) {
-                Some(Early { passed, ttl }) => Err(format!(
-                    "lease {id} ended {} ms after somebody had asked for {} ms and got them",
-                    passed / 1_000,
-                    ttl / 1_000
-                )),
-                None => Ok(()),
-            }
-        })
+        let mut leases = self.0.locked();
+        let is_news = leases.end(id, now);
+        match leases.early(id, &[now]).filter(|_| is_news) {
+            Some(Early { passed, ttl }) => Err(format!(
+                "lease {id} ended {} ms after somebody had asked for {} ms and got them",
+                passed / 1_000,
+                ttl / 1_000
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The number of leases that were promised, and of those whose end was seen.
     pub fn checked(&self) -> (usize, usize) {
-        self.with(|leases| (leases.promised(), leases.ended()))
+        let leases = self.0.locked();
+        (leases.promised(), leases.ended())
     }
 }

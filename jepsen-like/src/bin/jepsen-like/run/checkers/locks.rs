@@ -1,11 +1,13 @@
 //! Locks: [`lock::check`] on the revisions that the watchers of all keys saw.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use detcd_jepsen_like::check::{
     lock::{self, Keys, Queue, Violation},
     watch::Made,
 };
+
+use crate::util::Locked as _;
 
 /// The key that only the holder writes.
 pub const GUARDED: &str = "lock/guarded";
@@ -14,28 +16,23 @@ pub const QUEUE: &str = "lock/turn/";
 
 const KEYS: Keys<'static> = Keys { queue: QUEUE.as_bytes(), guarded: GUARDED.as_bytes() };
 
-/// The lock as a member's service granted it, at the revision of its answer.
-pub struct Granted {
-    pub key: Vec<u8>,
-    pub revision: i64,
-}
-
 #[derive(Clone, Default)]
 pub struct Turns(Arc<Mutex<Vec<lock::Granted>>>);
 
 impl Turns {
-    pub fn grant(&self, Granted { key, revision }: Granted) {
+    /// Records that a member's service granted the lock to `key` in an answer with this revision.
+    pub fn grant(&self, key: Vec<u8>, revision: i64) {
         let granted = lock::Granted { key, from: revision, to: revision };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(granted);
+        self.0.locked().push(granted);
     }
 
     pub fn count(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.locked().len()
     }
 
     /// Returns the last revision up to which every one was seen. Grants behind it are not checked.
     pub fn check(&self, made: &Made) -> Result<i64, String> {
-        let granted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let granted = self.0.locked();
         let (violations, known) = lock::check(made, KEYS, &granted);
         match violations.into_iter().next() {
             None => Ok(known),

@@ -9,13 +9,15 @@ mod tests;
 mod watches;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::task::JoinHandle;
 
+use crate::util::Locked as _;
+
 pub use self::edn::{Completion, EdnHistory, Sets};
 pub use self::leases::Leases;
-pub use self::locks::{GUARDED, Granted, QUEUE, Turns, lock_name};
+pub use self::locks::{GUARDED, QUEUE, Turns, lock_name};
 pub use self::watches::{Watcher, Watches};
 pub use detcd_jepsen_like::check::watch::Next;
 
@@ -47,25 +49,25 @@ impl Observations {
     /// Keeps an error.
     pub fn note(&self, rule: &'static str, result: Result<(), String>) {
         if let Err(text) = result {
-            self.findings.lock().unwrap_or_else(PoisonError::into_inner).push(Finding { rule, text });
+            self.findings.locked().push(Finding { rule, text });
         }
     }
 
     pub fn findings(&self) -> Vec<Finding> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.findings.locked().clone()
     }
 
     /// Whether no watcher has told of this change before.
     pub fn is_news(&self, revision: i64, key: &[u8]) -> bool {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert((revision, key.to_vec()))
+        self.seen.locked().insert((revision, key.to_vec()))
     }
 
     pub fn keep(&self, watcher: JoinHandle<()>) {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner).push(watcher);
+        self.watchers.locked().push(watcher);
     }
 
     /// Ends all watchers.
     pub fn close(&self) {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(|task| task.abort());
+        self.watchers.locked().drain(..).for_each(|task| task.abort());
     }
 }

@@ -1,9 +1,8 @@
-use std::sync::PoisonError;
-
 use detcd_jepsen_like::check::watch::Reply;
 use detcd_jepsen_like::history::{Change, Event, History, KeyValue, Outcome, PutResponse, Request, Response};
 
-use super::{GUARDED, Granted, Leases, Next, QUEUE, Turns, Watcher, Watches};
+use super::{GUARDED, Leases, Next, QUEUE, Turns, Watcher, Watches};
+use crate::util::Locked as _;
 
 /// A reply with a put at each of these revisions.
 fn reply(revision: i64, puts: &[(i64, &str, &str)]) -> Reply {
@@ -70,7 +69,7 @@ fn a_watcher_that_goes_back_is_told_everything_again() {
 
 fn hear(watches: &Watches, watcher: Watcher, reply: Reply) {
     let heard = watches.add(watcher);
-    heard.lock().unwrap_or_else(PoisonError::into_inner).hear(reply).unwrap();
+    heard.locked().hear(reply).unwrap();
 }
 
 /// Two watchers of everything and one of `a`, each with what it is told.
@@ -121,7 +120,7 @@ fn a_lease_lasts_as_long_as_promised() {
 fn grants(granted: &[(&str, i64)]) -> Turns {
     let turns = Turns::default();
     for (key, revision) in granted {
-        turns.grant(Granted { key: format!("{QUEUE}{key}").into_bytes(), revision: *revision });
+        turns.grant(format!("{QUEUE}{key}").into_bytes(), *revision);
     }
     turns
 }

@@ -3,20 +3,16 @@
 //! Two witnesses tell what the store made: the watchers of all keys at all members together, and the answered writes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use detcd_jepsen_like::{
     check::watch::{self, Filter, Made, Next, Reply, ReplyError},
-    history::{Change as Kind, Event, History, KeyValue, Operation, Request, Response},
+    history::{Change, Event, History, Operation, Request, Response},
 };
 use detcd_proto::etcdserverpb as pb;
 
 use crate::run::workload::prefix_end;
-
-pub struct Change {
-    pub kv: KeyValue,
-    pub is_delete: bool,
-}
+use crate::util::Locked as _;
 
 /// A watcher of all keys with a prefix, and everything that it was told over all its streams.
 pub struct Watcher {
@@ -60,12 +56,6 @@ impl Watcher {
             prev_kv: self.prev_kv,
             ..pb::WatchCreateRequest::default()
         }
-    }
-
-    /// The changes that a reply tells of.
-    pub fn changes(reply: &pb::WatchResponse) -> impl Iterator<Item = Change> {
-        let change = |event: Event| Change { kv: event.kv, is_delete: event.change == Kind::Delete };
-        Reply::from(reply).events.into_iter().map(change)
     }
 
     /// Checks a reply by itself. After an error the watcher is lost.
@@ -131,7 +121,7 @@ impl Watcher {
             let events = self.heard.events().get(revision).map_or(&[][..], Vec::as_slice);
             let is_told = |event: &Event| {
                 event.kv.key == *key
-                    && (event.change == Kind::Delete) == value.is_none()
+                    && (event.change == Change::Delete) == value.is_none()
                     && value.as_ref().is_none_or(|value| event.kv.value == *value)
             };
             if !events.iter().any(is_told) {
@@ -154,13 +144,13 @@ pub struct Watches(Arc<Mutex<Vec<Arc<Mutex<Watcher>>>>>);
 impl Watches {
     pub fn add(&self, watcher: Watcher) -> Arc<Mutex<Watcher>> {
         let watcher = Arc::new(Mutex::new(watcher));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(watcher.clone());
+        self.0.locked().push(watcher.clone());
         watcher
     }
 
     pub fn each<T>(&self, mut f: impl FnMut(&Watcher) -> T) -> Vec<T> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().map(|watcher| f(&watcher.lock().unwrap_or_else(PoisonError::into_inner))).collect()
+        let all = self.0.locked();
+        all.iter().map(|watcher| f(&watcher.locked())).collect()
     }
 
     /// The changes that the watchers of all keys were told of. An error: two of them were told different ones.
@@ -206,8 +196,8 @@ fn list<'e>(events: impl IntoIterator<Item = &'e Event>) -> String {
     let text = |event: &Event| {
         let key = event.kv.key.escape_ascii();
         match event.change {
-            Kind::Delete => format!("delete {key}"),
-            Kind::Create | Kind::Update => format!("put {key} = {}", event.kv.value.escape_ascii()),
+            Change::Delete => format!("delete {key}"),
+            Change::Create | Change::Update => format!("put {key} = {}", event.kv.value.escape_ascii()),
         }
     };
     let texts: Vec<String> = events.into_iter().map(text).collect();

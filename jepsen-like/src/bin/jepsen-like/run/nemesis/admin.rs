@@ -49,11 +49,15 @@ pub async fn move_leader(cluster: &Cluster, from: usize, to: usize) -> Result<()
     ask::<_, pb::MoveLeaderResponse>(cluster, from, path::MOVE_LEADER, &request).await.map(drop)
 }
 
+/// The leader, and its list of members.
+async fn members(cluster: &Cluster) -> Result<(usize, pb::MemberListResponse), String> {
+    let leader = leader(cluster).await.ok_or("there is no leader")?;
+    Ok((leader, ask(cluster, leader, path::MEMBER_LIST, &pb::MemberListRequest::default()).await?))
+}
+
 /// Replaces a member that is down by a new one. It can be repeated after an error.
 pub async fn replace(cluster: &Cluster, old: u64, member: usize) -> Result<(), String> {
-    let via = leader(cluster).await.ok_or("there is no leader")?;
-    let list: pb::MemberListResponse =
-        ask(cluster, via, path::MEMBER_LIST, &pb::MemberListRequest::default()).await?;
+    let (via, list) = members(cluster).await?;
     if list.members.iter().any(|known| known.id == old) {
         let request = pb::MemberRemoveRequest { id: old };
         ask::<_, pb::MemberRemoveResponse>(cluster, via, path::MEMBER_REMOVE, &request).await?;
@@ -68,9 +72,7 @@ pub async fn replace(cluster: &Cluster, old: u64, member: usize) -> Result<(), S
 
 /// The ID of a member, according to the leader.
 pub async fn id(cluster: &Cluster, member: usize) -> Result<u64, String> {
-    let via = leader(cluster).await.ok_or("there is no leader")?;
-    let list: pb::MemberListResponse =
-        ask(cluster, via, path::MEMBER_LIST, &pb::MemberListRequest::default()).await?;
+    let (_, list) = members(cluster).await?;
     let url = cluster.peer_url(member);
     let known = list.members.iter().find(|known| known.peer_urls.contains(&url));
     known.map(|known| known.id).ok_or_else(|| format!("the leader does not list {}", cluster.name(member)))

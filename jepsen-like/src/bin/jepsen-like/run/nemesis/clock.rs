@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::util::at_path;
+
 const PLACES: [&str; 6] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
@@ -16,7 +18,7 @@ const PLACES: [&str; 6] = [
 pub fn library(program: &Path) -> Result<PathBuf, String> {
     let found = PLACES.iter().map(PathBuf::from).find(|place| place.exists());
     let found = found.ok_or("libfaketime is not installed")?;
-    let bytes = std::fs::read(program).map_err(|error| format!("{}: {error}", program.display()))?;
+    let bytes = std::fs::read(program).map_err(at_path(program))?;
     // The magic bytes that Go's linker writes.
     if bytes.windows(14).any(|bytes| bytes == b"\xff Go buildinf:") {
         return Err("programs in Go ask the system itself for the time".to_owned());

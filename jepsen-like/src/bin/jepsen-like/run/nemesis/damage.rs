@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::rng::Rng;
+use crate::util::at_path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
@@ -27,9 +28,8 @@ impl Damage {
     /// Damages the log in a data directory and returns a description.
     pub fn apply(self, data: &Path) -> Result<String, String> {
         let path = newest(&data.join("member/wal"))?;
-        let io_error = |error: std::io::Error| format!("{}: {error}", path.display());
-        let file = File::options().read(true).write(true).open(&path).map_err(io_error)?;
-        let bytes = std::fs::read(&path).map_err(io_error)?;
+        let file = File::options().read(true).write(true).open(&path).map_err(at_path(&path))?;
+        let bytes = std::fs::read(&path).map_err(at_path(&path))?;
         // etcd preallocates segments, which end with zeros.
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -37,12 +37,12 @@ impl Damage {
             Damage::Flip { permille } => {
                 let at = used * permille / 1_000;
                 let byte = bytes.get(at as usize).copied().unwrap_or(0);
-                file.write_all_at(&[byte ^ 4], at).map_err(io_error)?;
+                file.write_all_at(&[byte ^ 4], at).map_err(at_path(&path))?;
                 Ok(format!("a bit of byte {at} of {used} of {name} flipped"))
             }
             Damage::Cut { bytes } => {
                 let len = used.saturating_sub(bytes);
-                file.set_len(len).map_err(io_error)?;
+                file.set_len(len).map_err(at_path(&path))?;
                 Ok(format!("{name} cut from {used} to {len} bytes"))
             }
         }
@@ -50,7 +50,7 @@ impl Damage {
 }
 
 fn newest(folder: &Path) -> Result<PathBuf, String> {
-    let entries = std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let entries = std::fs::read_dir(folder).map_err(at_path(folder))?;
     let segments = entries.flatten().map(|entry| entry.path());
     let newest = segments.filter(|path| path.extension().is_some_and(|end| end == "wal")).max();
     newest.ok_or_else(|| format!("{}: no segment found", folder.display()))

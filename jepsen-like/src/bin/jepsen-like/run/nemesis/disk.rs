@@ -4,6 +4,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::util::at_path;
+
 /// Enough for a member with its preallocated segments.
 const SIZE: &str = "size=512m,mode=0700";
 
@@ -15,7 +17,7 @@ pub struct Mount {
 impl Mount {
     /// The error says why it cannot be mounted.
     pub fn new(folder: PathBuf) -> Result<Mount, String> {
-        std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        std::fs::create_dir_all(&folder).map_err(at_path(&folder))?;
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", SIZE, "jepsen-like"]).arg(&folder);
         let why = match mount.output() {
@@ -31,7 +33,7 @@ impl Mount {
     /// Copies all files to `into` before the file system is unmounted.
     pub fn save(&self, into: &Path) -> Result<(), String> {
         std::fs::remove_file(ballast(&self.folder)).ok();
-        copy(&self.folder, into).map_err(|error| format!("{}: {error}", self.folder.display()))
+        copy(&self.folder, into).map_err(at_path(&self.folder))
     }
 }
 
@@ -68,7 +70,7 @@ fn ballast(folder: &Path) -> PathBuf {
 /// Fills the file system.
 pub fn fill(folder: &Path) -> Result<(), String> {
     let path = ballast(folder);
-    let mut file = std::fs::File::create(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let mut file = std::fs::File::create(&path).map_err(at_path(&path))?;
     let (mut piece, zeros) = (1 << 20, vec![0; 1 << 20]);
     while piece > 0 {
         // Write smaller chunks until not even a byte fits.
@@ -82,5 +84,5 @@ pub fn fill(folder: &Path) -> Result<(), String> {
 /// Frees the space.
 pub fn free(folder: &Path) -> Result<(), String> {
     let path = ballast(folder);
-    std::fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))
+    std::fs::remove_file(&path).map_err(at_path(&path))
 }

@@ -108,13 +108,13 @@ pub fn plan(seed: u64, kinds: &[Nemesis], members: usize) -> impl Iterator<Item 
             return None;
         }
         let kind = remaining.swap_remove(rng.below(remaining.len() as u64) as usize);
-        let pause = Duration::from_millis(rng.within(1_000, 4_000).unsigned_abs());
+        let pause = rng.millis((1_000, 4_000));
         Some(Step { pause, fault: random_fault(kind, &mut rng, members) })
     })
 }
 
 fn random_fault(kind: Nemesis, rng: &mut Rng, members: usize) -> Fault {
-    let duration = Duration::from_millis(rng.within(500, 8_000).unsigned_abs());
+    let duration = rng.millis((500, 8_000));
     let one =
         if members == 1 || rng.percent(50) { Targets::Leader } else { Targets::Follower(rng.below(60)) };
     let some = match rng.below(10) {
@@ -133,7 +133,7 @@ fn random_fault(kind: Nemesis, rng: &mut Rng, members: usize) -> Fault {
             Fault::Partition { shape, link: if is_held { Link::Stalled } else { Link::Cut }, duration }
         }
         Nemesis::Links => {
-            let slow = Link::Slow(Duration::from_millis(rng.within(5, 150).unsigned_abs()));
+            let slow = Link::Slow(rng.millis((5, 150)));
             let lossy = Link::Lossy(rng.within(2, 30).unsigned_abs());
             let link = if rng.percent(50) { slow } else { lossy };
             if members == 1 || rng.percent(30) {

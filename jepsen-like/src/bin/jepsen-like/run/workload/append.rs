@@ -6,12 +6,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use detcd_jepsen_like::history::{
-    Compare, CompareResult, CompareTarget, Outcome, PutRequest, Request, Response, TxnRequest,
-};
+use detcd_jepsen_like::history::{Outcome, Request, Response, TxnRequest};
 
 use super::super::checkers::{Completion, Observations};
-use super::{Client, Workload};
+use super::{Client, Workload, modified_at};
 
 /// Lists in use at a time, and the approximate length at which new ones replace them.
 const LISTS: u64 = 4;
@@ -65,13 +63,7 @@ async fn transact(client: &mut Client, steps: &[Step]) -> Completion {
             *found = Found { elements, changed: kv.mod_revision };
         }
     }
-    let compares = lists.iter().map(|(list, found)| Compare {
-        key: key(*list),
-        range_end: Vec::new(),
-        target: CompareTarget::ModRevision(found.changed),
-        result: CompareResult::Equal,
-    });
-    let compares = compares.collect();
+    let compares = lists.iter().map(|(list, found)| modified_at(key(*list), found.changed)).collect();
     let answer = show(steps, Some(&mut lists));
     let changed = lists
         .iter()
@@ -79,11 +71,7 @@ async fn transact(client: &mut Client, steps: &[Step]) -> Completion {
     let success: Vec<Request> = changed
         .map(|(list, found)| {
             let value: Vec<String> = found.elements.iter().map(u64::to_string).collect();
-            Request::Put(PutRequest {
-                key: key(*list),
-                value: value.join(" ").into(),
-                ..PutRequest::default()
-            })
+            Request::put(key(*list), value.join(" "))
         })
         .collect();
     if success.is_empty() {

@@ -2,17 +2,13 @@
 //! then writes to a shared key on the condition that its own key still has its create revision, as clients must that
 //! cannot know whether their lease has expired.
 
-use std::time::Duration;
-
-use detcd_jepsen_like::history::{
-    Compare, DeleteRequest, PutRequest, RangeRequest, Request, Response, TxnRequest,
-};
+use detcd_jepsen_like::history::{Compare, PutRequest, Request, Response, TxnRequest};
 use detcd_proto::v3lockpb as lock;
 
-use super::super::checkers::{GUARDED, Granted, Observations, QUEUE, lock_name};
+use super::super::checkers::{GUARDED, Observations, QUEUE, lock_name};
 use super::super::client::call;
 use super::lease::{grant, renew};
-use super::{Client, prefix_end};
+use super::{Client, prefix_range};
 use crate::etcd::path;
 
 /// How long a client waits for the lock service, in milliseconds.
@@ -67,8 +63,8 @@ async fn lock_by_service(
     let connection = client.connection().await?;
     // The lock service joins the queue for its caller, and removes the key if the caller leaves.
     client.record_possible(join_queue(&key, lease));
-    client.record_possible(Request::Delete(DeleteRequest { key: key.clone(), ..DeleteRequest::default() }));
-    let timeout = Duration::from_millis(client.rng.within(TIMEOUT_MS.0, TIMEOUT_MS.1).unsigned_abs());
+    client.record_possible(Request::delete(key.clone()));
+    let timeout = client.rng.millis(TIMEOUT_MS);
     let request = lock::LockRequest { name: lock_name().into(), lease };
     let asked =
         tokio::time::timeout(timeout, call::<_, lock::LockResponse>(&connection, path::LOCK, &request)).await;
@@ -77,7 +73,7 @@ async fn lock_by_service(
         return None;
     };
     let revision = answer.header.map_or(0, |header| header.revision);
-    observations.turns.grant(Granted { key: answer.key.to_vec(), revision });
+    observations.turns.grant(answer.key.to_vec(), revision);
     let Some(Response::Range(range)) = client.ask(Request::get(key.clone())).await else { return None };
     let created = range.kvs.first()?.create_revision;
     Some(Place { lease, key, created })
@@ -94,10 +90,8 @@ async fn queue(client: &mut Client, lease: i64, key: Vec<u8>) -> Option<Place> {
 
 /// Waits until no older key is in the queue. Returns false if the own key is gone.
 async fn wait(client: &mut Client, observations: &Observations, place: &Place) -> bool {
-    let everybody =
-        RangeRequest { key: QUEUE.into(), range_end: prefix_end(QUEUE), ..RangeRequest::default() };
     while !client.context.is_stopped() {
-        if let Some(Response::Range(range)) = client.ask(Request::Range(everybody.clone())).await {
+        if let Some(Response::Range(range)) = client.ask(prefix_range(QUEUE)).await {
             let first = range.kvs.iter().map(|kv| kv.create_revision).min();
             if range.kvs.iter().all(|kv| kv.create_revision != place.created) {
                 return false;

@@ -11,6 +11,7 @@ mod watch;
 use std::sync::Arc;
 
 use clap::ValueEnum;
+use detcd_jepsen_like::history::{Compare, CompareResult, CompareTarget, RangeRequest, Request};
 use tokio::task::JoinHandle;
 
 pub use self::watch::{EVERYTHING, follow};
@@ -96,4 +97,20 @@ pub fn prefix_end(prefix: &str) -> Vec<u8> {
         None => end.push(0),
     }
     end
+}
+
+/// A read of all keys with a prefix.
+pub fn prefix_range(prefix: &str) -> Request {
+    let key = if prefix.is_empty() { vec![0] } else { prefix.into() };
+    Request::Range(RangeRequest { key, range_end: prefix_end(prefix), ..RangeRequest::default() })
+}
+
+/// The comparison that a key was last modified at `revision`.
+fn modified_at(key: Vec<u8>, revision: i64) -> Compare {
+    Compare {
+        key,
+        range_end: Vec::new(),
+        target: CompareTarget::ModRevision(revision),
+        result: CompareResult::Equal,
+    }
 }

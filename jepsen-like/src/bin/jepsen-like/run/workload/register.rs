@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use detcd_jepsen_like::history::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, Response,
-    TxnRequest,
-};
+use detcd_jepsen_like::history::{DeleteRequest, PutRequest, RangeRequest, Request, Response, TxnRequest};
 
-use super::{Client, Workload, prefix_end};
+use super::{Client, Workload, modified_at, prefix_range};
 
 const KEYS: u64 = 6;
 
@@ -26,12 +23,7 @@ pub async fn work(mut client: Client) {
             1 => Request::Range(range),
             2 => Request::Range(RangeRequest { serializable: true, ..range }),
             3 => Request::Txn(TxnRequest {
-                compares: vec![Compare {
-                    key: key.clone(),
-                    range_end: Vec::new(),
-                    target: CompareTarget::ModRevision(known.get(&key).copied().unwrap_or(0)),
-                    result: CompareResult::Equal,
-                }],
+                compares: vec![modified_at(key.clone(), known.get(&key).copied().unwrap_or(0))],
                 success: vec![Request::Put(put)],
                 failure: vec![Request::Range(range)],
             }),
@@ -43,11 +35,7 @@ pub async fn work(mut client: Client) {
                 revision: client.rng.within((newest - 200).max(1), newest),
                 ..range
             }),
-            _ => Request::Range(RangeRequest {
-                key: Workload::Register.prefix().into(),
-                range_end: prefix_end(Workload::Register.prefix()),
-                ..range
-            }),
+            _ => prefix_range(Workload::Register.prefix()),
         };
         let Some(response) = client.ask(request).await else { continue };
         newest = newest.max(response.revision());

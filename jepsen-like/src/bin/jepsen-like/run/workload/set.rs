@@ -1,9 +1,9 @@
 //! Sets. Each element is a key, so an addition is a plain put, and one range reads the whole set at one revision.
 
-use detcd_jepsen_like::history::{Outcome, RangeRequest, Request, Response};
+use detcd_jepsen_like::history::{Outcome, Request, Response};
 
 use super::super::checkers::{Completion, Observations};
-use super::{Client, Workload, prefix_end};
+use super::{Client, Workload, prefix_range};
 
 pub async fn work(mut client: Client, observations: Observations) {
     while !client.context.is_stopped() {
@@ -22,15 +22,10 @@ pub async fn work(mut client: Client, observations: Observations) {
             );
         } else if let Some(set) = observations.sets.newest() {
             let prefix = format!("{}{}/", Workload::Set.prefix(), set.number);
-            let range = RangeRequest {
-                range_end: prefix_end(&prefix),
-                key: prefix.clone().into(),
-                ..RangeRequest::default()
-            };
             let open = set.history.call(client.number, "read", "nil");
             set.history.ret(
                 open,
-                match client.send(Request::Range(range)).await {
+                match client.send(prefix_range(&prefix)).await {
                     Some(Outcome::Ok(Response::Range(range))) => {
                         let element = |key: &[u8]| String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
                         let elements: Vec<String> = range.kvs.iter().map(|kv| element(&kv.key)).collect();

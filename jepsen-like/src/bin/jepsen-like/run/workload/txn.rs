@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detcd_jepsen_like::history::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, TxnRequest,
-};
+use detcd_jepsen_like::history::{Compare, CompareResult, CompareTarget, DeleteRequest, Request, TxnRequest};
 
 use super::{Client, Workload, prefix_end};
 
@@ -60,12 +58,12 @@ fn branch(client: &mut Client, writes: &mut u64) -> Vec<Request> {
             1 if changed.insert(key.clone()) => {
                 *writes += 1;
                 let value = format!("{}-{writes}", client.number).into_bytes();
-                Request::Put(PutRequest { key, value, ..PutRequest::default() })
+                Request::put(key, value)
             }
             2 if changed.insert(key.clone()) => {
                 Request::Delete(DeleteRequest { key, prev_kv: true, ..DeleteRequest::default() })
             }
-            _ => Request::Range(RangeRequest { key, ..RangeRequest::default() }),
+            _ => Request::get(key),
         });
     }
     requests

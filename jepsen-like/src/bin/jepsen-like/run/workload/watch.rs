@@ -1,15 +1,17 @@
 //! Watchers that reconnect through all faults, and writes for them to receive.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
-use detcd_jepsen_like::history::{DeleteRequest, PutRequest, RangeRequest, RangeResponse, Request, Response};
+use detcd_jepsen_like::check::watch::Reply;
+use detcd_jepsen_like::history::{Change, DeleteRequest, RangeRequest, RangeResponse, Request, Response};
 use detcd_proto::{Message as _, etcdserverpb as pb};
 use pb::watch_request::RequestUnion;
 
 use super::super::checkers::{Next, Observations, Watcher};
 use super::{Client, Workload, prefix_end};
 use crate::etcd::{Metadata, Received, encoded, path};
+use crate::util::Locked as _;
 
 /// The prefix of all keys.
 pub const EVERYTHING: &str = "";
@@ -41,7 +43,7 @@ pub async fn work(mut client: Client, observations: Observations) {
         let key = |client: &mut Client| format!("{prefix}{}", client.rng.below(KEYS)).into_bytes();
         let request = if client.rng.percent(85) {
             let value = format!("{}-{writes}", client.number).into_bytes();
-            Request::Put(PutRequest { key: key(&mut client), value, ..PutRequest::default() })
+            Request::put(key(&mut client), value)
         } else {
             Request::Delete(DeleteRequest {
                 key: key(&mut client),
@@ -64,9 +66,9 @@ pub async fn follow(
     loop {
         let Some(connection) = client.connection().await else { continue };
         let mut stream = connection.stream(path::WATCH, Metadata::new());
-        let create = heard.lock().unwrap_or_else(PoisonError::into_inner).request();
+        let create = heard.locked().request();
         stream.send(encode(RequestUnion::CreateRequest(create)));
-        let stays = Duration::from_millis(client.rng.within(STAY.0, STAY.1).unsigned_abs());
+        let stays = client.rng.millis(STAY);
         let start = Instant::now();
         while !wanders || start.elapsed() < stays {
             let Received::Message(reply) = stream.recv().await else {
@@ -75,7 +77,7 @@ pub async fn follow(
                 break;
             };
             let Ok(reply) = pb::WatchResponse::decode(reply) else { continue };
-            let next = heard.lock().unwrap_or_else(PoisonError::into_inner).hear(&reply);
+            let next = heard.locked().hear(&reply);
             if next.is_ok() {
                 observe(&client, &observations, &reply);
             }
@@ -92,7 +94,7 @@ pub async fn follow(
             client.disconnect();
             if client.rng.percent(30) {
                 let back = client.rng.within(0, BACK);
-                let past = heard.lock().unwrap_or_else(PoisonError::into_inner).go_back(back);
+                let past = heard.locked().go_back(back);
                 observations.watches.add(past);
             }
         }
@@ -106,22 +108,23 @@ fn encode(request: RequestUnion) -> bytes::Bytes {
 /// Passes an event on to the other checkers: the expiry of a lease, and the value at its revision.
 fn observe(client: &Client, observations: &Observations, reply: &pb::WatchResponse) {
     let revision = reply.header.as_ref().map_or(0, |header| header.revision);
-    for change in Watcher::changes(reply) {
-        let key = String::from_utf8_lossy(&change.kv.key).into_owned();
+    for event in Reply::from(reply).events {
+        let is_delete = event.change == Change::Delete;
+        let key = String::from_utf8_lossy(&event.kv.key).into_owned();
         let lease = key.strip_prefix(Workload::Lease.prefix()).and_then(|id| id.parse().ok());
-        if let Some(lease) = lease.filter(|_| change.is_delete) {
+        if let Some(lease) = lease.filter(|_| is_delete) {
             observations.note("leases", observations.leases.end(lease, client.context.recorder.now()));
         }
-        if !observations.is_news(change.kv.mod_revision, &change.kv.key) {
+        if !observations.is_news(event.kv.mod_revision, &event.kv.key) {
             continue;
         }
         let request = Request::Range(RangeRequest {
-            key: change.kv.key.clone(),
-            revision: change.kv.mod_revision,
+            key: event.kv.key.clone(),
+            revision: event.kv.mod_revision,
             serializable: true,
             ..RangeRequest::default()
         });
-        let kvs: Vec<_> = (!change.is_delete).then_some(change.kv).into_iter().collect();
+        let kvs: Vec<_> = (!is_delete).then_some(event.kv).into_iter().collect();
         let count = kvs.len() as i64;
         let response = RangeResponse { revision, kvs, more: false, count };
         client.context.recorder.observe(request, Response::Range(response));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use detcd_authority::{LenientAuthority, PREFACE};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Response, Uri, request};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -23,6 +23,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use self::body::{Body, BoxError};
+use self::renewals::Renewals;
+use self::streamed::Streamed;
+use self::watch::Watches;
 use super::faults::Fault;
 use super::session::Session;
 use crate::etcd::path;
@@ -149,9 +152,11 @@ fn twice(stream: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
 async fn answer(client: Arc<Client>, request: http::Request<Incoming>) -> Result<Response<Body>, BoxError> {
     let (head, body) = request.into_parts();
     match head.uri.path() {
-        path::WATCH => watch::serve(client, head, body).await,
-        path::LEASE_KEEP_ALIVE => renewals::serve(client, head, body).await,
-        path::RANGE_STREAM | path::OBSERVE | path::SNAPSHOT => streamed::serve(client, head, body).await,
+        path::WATCH => stream::serve(&client, Watches::new(&client), head, body).await,
+        path::LEASE_KEEP_ALIVE => stream::serve(&client, Renewals::new(&client), head, body).await,
+        method @ (path::RANGE_STREAM | path::OBSERVE | path::SNAPSHOT) => {
+            stream::serve(&client, Streamed::new(&client, method), head, body).await
+        }
         _ => call::serve(client, head, body).await,
     }
 }
@@ -192,9 +197,4 @@ fn failed(code: u32, message: &'static str) -> Response<Body> {
     headers.insert("grpc-status", HeaderValue::from(code));
     headers.insert("grpc-message", HeaderValue::from_static(message));
     response
-}
-
-/// Whether a response consists of headers only.
-fn is_over(body: &Incoming) -> bool {
-    body.is_end_stream()
 }

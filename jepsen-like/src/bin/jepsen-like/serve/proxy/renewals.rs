@@ -3,30 +3,15 @@
 use std::sync::Arc;
 
 use detcd_proto::etcdserverpb as pb;
-use http::{Response, request};
-use hyper::body::Incoming;
 
 use super::Client;
-use super::body::{Body, BoxError, Sender};
+use super::body::Sender;
 use super::frames::Message;
-use super::stream::{self, Conversation, send};
+use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
 use crate::serve::record::{Renewal, RenewalStream};
 
-pub async fn serve(
-    client: Arc<Client>,
-    head: request::Parts,
-    body: Incoming,
-) -> Result<Response<Body>, BoxError> {
-    let stream = {
-        let mut record = client.session.record();
-        record.streams.push(RenewalStream { connection: client.id, end: None });
-        record.streams.len() - 1
-    };
-    stream::serve(&client, Arc::new(Renewals { client: client.clone(), stream }), head, body).await
-}
-
-struct Renewals {
+pub struct Renewals {
     client: Arc<Client>,
     /// The number of the stream in the record.
     stream: usize,
@@ -76,6 +61,12 @@ impl Conversation for Renewals {
 }
 
 impl Renewals {
+    pub fn new(client: &Arc<Client>) -> Renewals {
+        let mut record = client.session.record();
+        record.streams.push(RenewalStream { connection: client.id, end: None });
+        Renewals { client: client.clone(), stream: record.streams.len() - 1 }
+    }
+
     /// Sends a renewal when its lease has ended. Those of other leases pass.
     fn hold(&self, lease: i64, message: Message, to_member: &Sender) {
         let (session, to_member) = (self.client.session.clone(), to_member.clone());

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use http::{Response, request};
 use http_body_util::BodyExt as _;
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body as _, Frame, Incoming};
 
 use super::body::{Body, BoxError, Sender};
 use super::frames::{Message, Splitter};
-use super::{Client, is_over, status};
+use super::{Client, status};
 
 /// Decides about the messages of a call.
 pub trait Conversation: Send + Sync + 'static {
@@ -29,15 +29,16 @@ pub async fn send(message: Message, to: &Sender) {
 
 pub async fn serve<C: Conversation>(
     client: &Client,
-    conversation: Arc<C>,
+    conversation: C,
     head: request::Parts,
     body: Incoming,
 ) -> Result<Response<Body>, BoxError> {
+    let conversation = Arc::new(conversation);
     let (to_member, upstream) = Body::channel();
     tokio::spawn(pass_requests(conversation.clone(), body, to_member));
     // A member may hold back even the headers until it has a message.
     let (head, answers) = client.forward(head, upstream).await?.into_parts();
-    if is_over(&answers) {
+    if answers.is_end_stream() {
         conversation.ended(Some(status(&head.headers).1));
         return Ok(Response::from_parts(head, Body::Empty));
     }

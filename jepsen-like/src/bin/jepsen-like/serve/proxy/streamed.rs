@@ -3,32 +3,26 @@
 use std::sync::{Arc, OnceLock};
 
 use detcd_proto::etcdserverpb as pb;
-use http::{Response, request};
-use hyper::body::Incoming;
 
 use super::Client;
-use super::body::{Body, BoxError, Sender};
+use super::body::Sender;
 use super::frames::Message;
-use super::stream::{self, Conversation, send};
+use super::stream::{Conversation, send};
 use crate::etcd::path;
 use crate::serve::messages::Asked;
 use crate::serve::record::{Answer, Told};
 
-pub async fn serve(
-    client: Arc<Client>,
-    head: request::Parts,
-    body: Incoming,
-) -> Result<Response<Body>, BoxError> {
-    let method = head.uri.path().to_owned();
-    let streamed = Streamed { client: client.clone(), method, call: OnceLock::new() };
-    stream::serve(&client, Arc::new(streamed), head, body).await
-}
-
-struct Streamed {
+pub struct Streamed {
     client: Arc<Client>,
     method: String,
     /// The call in the record, once its request is known.
     call: OnceLock<usize>,
+}
+
+impl Streamed {
+    pub fn new(client: &Arc<Client>, method: &str) -> Streamed {
+        Streamed { client: client.clone(), method: method.to_owned(), call: OnceLock::new() }
+    }
 }
 
 impl Conversation for Streamed {

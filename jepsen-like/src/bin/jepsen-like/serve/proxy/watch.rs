@@ -4,36 +4,26 @@
 //! until the members have a later revision, compacts up to there, and ends the watch as etcd does.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use detcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
-use http::{Response, request};
-use hyper::body::Incoming;
 use tokio::sync::mpsc::WeakSender;
 
 use super::Client;
-use super::body::{Body, BoxError, Item, Sender};
+use super::body::{Item, Sender};
 use super::frames::Message;
-use super::stream::{self, Conversation, send};
+use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
 use crate::serve::messages::span;
 use crate::serve::record::{Watch, WatchEnd, shown};
+use crate::util::Locked as _;
 
 /// How often, and how many times, the proxy looks for a later revision.
 const LATER_PAUSE: Duration = Duration::from_millis(100);
 const LATER_TRIES: u32 = 20;
 
-pub async fn serve(
-    client: Arc<Client>,
-    head: request::Parts,
-    body: Incoming,
-) -> Result<Response<Body>, BoxError> {
-    let watches = Watches { client: client.clone(), state: Mutex::default() };
-    stream::serve(&client, Arc::new(watches), head, body).await
-}
-
-struct Watches {
+pub struct Watches {
     client: Arc<Client>,
     state: Mutex<State>,
 }
@@ -122,8 +112,12 @@ impl Conversation for Watches {
 }
 
 impl Watches {
+    pub fn new(client: &Arc<Client>) -> Watches {
+        Watches { client: client.clone(), state: Mutex::default() }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// Notes a new watch and returns its number.
