@@ -1,7 +1,7 @@
 //! Calls and streams from a client to members, with the errors that tonic gives.
 use crate::{
-    line::{Ending, Line, unless},
     network::{Condition, Connection, Network},
+    pipe::{EndOnDrop, Pipe, unless},
 };
 use detcd_core::ClientError;
 use detcd_driver::{Caller, Node};
@@ -166,8 +166,8 @@ impl Channel {
         let (node, connection) = self.connect().await?;
         let Connection { client, member, .. } = connection;
         let (sender, mut answer) = oneshot();
-        let cancelled = Line::<()>::default();
-        let _cancels = Ending(cancelled.clone());
+        let cancelled = Pipe::<()>::default();
+        let _cancels = EndOnDrop(cancelled.clone());
         let network = self.shared.network.clone();
         let serving = async move {
             let hangup = async {
@@ -186,18 +186,18 @@ impl Channel {
         if !handle.spawn_on(member, "request", serving) {
             return Err(refused());
         }
-        let mut silence = Silence::new(self, connection);
+        let mut monitor = ConnectionMonitor::new(self, connection);
         loop {
             if let Some(result) = answer.until(handle, handle.now() + CHECK_NS).await {
                 return result;
             }
-            silence.check().inspect_err(|_| self.disconnected(member))?;
+            monitor.check().inspect_err(|_| self.disconnected(member))?;
         }
     }
 
     /// Opens a stream of responses. `serve` begins to serve it, or refuses. `sent` has the client's requests, and ends with
     /// the stream.
-    pub async fn open<R, T, F, S>(&self, sent: Line<R>, serve: F) -> Result<Incoming<T>, Status>
+    pub async fn open<R, T, F, S>(&self, sent: Pipe<R>, serve: F) -> Result<Incoming<T>, Status>
     where
         R: Send + 'static,
         T: Send + 'static,
@@ -207,7 +207,7 @@ impl Channel {
         self.in_time(self.stream(sent, serve)).await
     }
 
-    async fn stream<R, T, F, S>(&self, sent: Line<R>, serve: F) -> Result<Incoming<T>, Status>
+    async fn stream<R, T, F, S>(&self, sent: Pipe<R>, serve: F) -> Result<Incoming<T>, Status>
     where
         R: Send + 'static,
         T: Send + 'static,
@@ -216,11 +216,11 @@ impl Channel {
     {
         let (node, connection) = self.connect().await?;
         let Connection { client, member, .. } = connection;
-        let line = Line::default();
-        let incoming = Incoming { line: line.clone(), cancels: Ending(Line::default()) };
+        let pipe = Pipe::default();
+        let incoming = Incoming { pipe: pipe.clone(), cancels: EndOnDrop(Pipe::default()) };
         let cancelled = incoming.cancels.0.clone();
         let network = self.shared.network.clone();
-        let responses = Responses { network: network.clone(), client, member, line: line.clone() };
+        let responses = Responses { network: network.clone(), client, member, pipe: pipe.clone() };
         let served = match serve(node, responses) {
             Ok(served) => served,
             Err(error) => {
@@ -228,7 +228,7 @@ impl Channel {
                 return Err(status(&error));
             }
         };
-        let responses = line.clone();
+        let responses = pipe.clone();
         let serving = async move {
             let hangup = async {
                 cancelled.next().await;
@@ -252,15 +252,15 @@ impl Channel {
         if !handle.spawn_on(member, "stream", serving) || !handle.spawn_on(member, "headers", answering) {
             return Err(refused());
         }
-        let mut silence = Silence::new(self, connection);
+        let mut monitor = ConnectionMonitor::new(self, connection);
         while headers.until(&handle, handle.now() + CHECK_NS).await.is_none() {
-            silence.check().inspect_err(|_| self.disconnected(member))?;
+            monitor.check().inspect_err(|_| self.disconnected(member))?;
         }
         self.shared.network.handle().spawn(async move {
-            while !line.has_ended() {
-                if let Err(error) = silence.check() {
-                    line.push(Err(error));
-                    line.end();
+            while !pipe.has_ended() {
+                if let Err(error) = monitor.check() {
+                    pipe.push(Err(error));
+                    pipe.end();
                     break;
                 }
                 handle.nap(CHECK_NS).await;
@@ -272,7 +272,7 @@ impl Channel {
 }
 
 /// Notices that a connection is broken, or was silent for too long.
-struct Silence {
+struct ConnectionMonitor {
     network: Network,
     connection: Connection,
     max_ns: Option<u64>,
@@ -280,11 +280,11 @@ struct Silence {
     open_ns: u64,
 }
 
-impl Silence {
-    fn new(channel: &Channel, connection: Connection) -> Silence {
+impl ConnectionMonitor {
+    fn new(channel: &Channel, connection: Connection) -> ConnectionMonitor {
         let network = channel.shared.network.clone();
         let open_ns = network.handle().now();
-        Silence { network, connection, max_ns: channel.shared.silence_ns, open_ns }
+        ConnectionMonitor { network, connection, max_ns: channel.shared.silence_ns, open_ns }
     }
 
     fn check(&mut self) -> Result<(), Status> {
@@ -306,17 +306,17 @@ pub(crate) struct Responses<T> {
     network: Network,
     client: usize,
     member: Slot,
-    line: Line<Result<T, Status>>,
+    pipe: Pipe<Result<T, Status>>,
 }
 
 impl<T> Responses<T> {
     pub async fn send(&self, response: T) {
         self.network.carry(self.client, self.member).await;
-        self.line.push(Ok(response));
+        self.pipe.push(Ok(response));
     }
 
     /// The next request on the way from the client, once it has arrived. None if the client sends no more.
-    pub async fn receive<R>(&self, requests: &Line<R>) -> Option<R> {
+    pub async fn receive<R>(&self, requests: &Pipe<R>) -> Option<R> {
         let request = requests.next().await?;
         self.network.carry(self.client, self.member).await;
         Some(request)
@@ -325,24 +325,24 @@ impl<T> Responses<T> {
 
 /// The client's end of a stream. Dropping it ends the stream.
 pub(crate) struct Incoming<T> {
-    line: Line<Result<T, Status>>,
-    cancels: Ending<()>,
+    pipe: Pipe<Result<T, Status>>,
+    cancels: EndOnDrop<()>,
 }
 
 impl<T> Incoming<T> {
     /// None at the end of the stream.
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
-        self.line.poll_next(cx)
+        self.pipe.poll_next(cx)
     }
 
     pub async fn message(&mut self) -> Result<Option<T>, Status> {
-        self.line.next().await.transpose()
+        self.pipe.next().await.transpose()
     }
 }
 
 impl<T> Drop for Incoming<T> {
     fn drop(&mut self) {
-        self.line.end();
+        self.pipe.end();
     }
 }
 

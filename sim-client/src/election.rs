@@ -3,7 +3,7 @@ use crate::{
     ResponseHeader,
     channel::{Channel, Incoming, Responses},
     error::Result,
-    line::Line,
+    pipe::Pipe,
     types::{KeyValue, bytes},
 };
 use bytes::Bytes;
@@ -66,7 +66,7 @@ impl ElectionClient {
         let request = pb::LeaderRequest { name: bytes(name) };
         let responses = self
             .channel
-            .open(Line::<()>::default(), |node, responses| Ok(observe(node.observe(request)?, responses)));
+            .open(Pipe::<()>::default(), |node, responses| Ok(observe(node.observe(request)?, responses)));
         Ok(ObserveStream { responses: responses.await? })
     }
 

@@ -3,7 +3,7 @@ use crate::{
     ResponseHeader,
     channel::{Channel, Incoming, Responses},
     error::{Error, Result},
-    line::{Ending, Line},
+    pipe::{EndOnDrop, Pipe},
 };
 use detcd_core::ClientError;
 use detcd_driver::Node;
@@ -47,11 +47,11 @@ impl LeaseClient {
 
     /// Renews a lease, and opens a stream to renew it again. The stream stays with one member.
     pub async fn keep_alive(&mut self, id: i64) -> Result<(LeaseKeeper, LeaseKeepAliveStream)> {
-        let sent = Line::default();
-        let mut keeper = LeaseKeeper { id, requests: Ending(sent.clone()) };
+        let sent = Pipe::default();
+        let mut keeper = LeaseKeeper { id, requests: EndOnDrop(sent.clone()) };
         keeper.keep_alive().await?;
         let responses =
-            self.channel.open(sent.clone(), |node, responses| Ok(renew(node, Ending(sent), responses)));
+            self.channel.open(sent.clone(), |node, responses| Ok(renew(node, EndOnDrop(sent), responses)));
         let mut stream = LeaseKeepAliveStream { responses: responses.await? };
         match stream.message().await? {
             Some(response) if response.ttl() > 0 => Ok((keeper, stream)),
@@ -84,7 +84,7 @@ impl LeaseClient {
 /// Serves a stream of renewals at the member.
 async fn renew(
     node: Node<Sim>,
-    sent: Ending<i64>,
+    sent: EndOnDrop<i64>,
     responses: Responses<pb::LeaseKeepAliveResponse>,
 ) -> std::result::Result<(), ClientError> {
     while let Some(id) = responses.receive(&sent.0).await {
@@ -170,7 +170,7 @@ impl LeaseStatus {
 /// Renews a lease on its stream.
 pub struct LeaseKeeper {
     id: i64,
-    requests: Ending<i64>,
+    requests: EndOnDrop<i64>,
 }
 
 impl LeaseKeeper {

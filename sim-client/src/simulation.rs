@@ -145,7 +145,7 @@ impl Simulation {
         let outcome = if is_ready(&network).await {
             handle.spawn(inject(faults, seed, network.clone(), journal.clone()));
             let limit_ns = u64::try_from(time_limit.as_nanos()).unwrap_or(u64::MAX);
-            play(application, &network, limit_ns).await
+            run_application(application, &network, limit_ns).await
         } else {
             Err(format!("the members did not start within {}", Seconds(START_NS)))
         };
@@ -220,7 +220,7 @@ async fn is_ready(network: &Network) -> bool {
 }
 
 /// Runs the application to its end. Err says why it failed.
-async fn play<T, A, F>(application: A, network: &Network, limit_ns: u64) -> Result<T, String>
+async fn run_application<T, A, F>(application: A, network: &Network, limit_ns: u64) -> Result<T, String>
 where
     T: Send + 'static,
     A: FnOnce(Cluster) -> F + Send + 'static,

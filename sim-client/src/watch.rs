@@ -3,7 +3,7 @@ use crate::{
     ResponseHeader,
     channel::{Channel, Incoming, Responses},
     error::{Error, Result},
-    line::{Ending, Line, first},
+    pipe::{EndOnDrop, Pipe, first},
     types::{KeyRange, KeyValue},
 };
 use detcd_core::ClientError;
@@ -47,13 +47,13 @@ impl WatchClient {
         key: impl Into<Vec<u8>>,
         options: Option<WatchOptions>,
     ) -> Result<WatchStream> {
-        let sent = Line::default();
-        let mut requests = WatchRequestSender(Ending(sent.clone()));
+        let sent = Pipe::default();
+        let mut requests = WatchRequestSender(EndOnDrop(sent.clone()));
         requests.watch(key, options).await?;
         let require_leader = self.require_leader;
         let responses = self.channel.open(sent.clone(), move |node, responses| {
             let (requests, replies) = node.watch(require_leader)?;
-            Ok(serve(requests, replies, Ending(sent), responses))
+            Ok(serve(requests, replies, EndOnDrop(sent), responses))
         });
         Ok(WatchStream { requests, responses: WatchResponseStream(responses.await?) })
     }
@@ -63,7 +63,7 @@ impl WatchClient {
 async fn serve(
     requests: WatchRequests<Sim>,
     replies: WatchReplies,
-    sent: Ending<WatchRequest>,
+    sent: EndOnDrop<WatchRequest>,
     responses: Responses<pb::WatchResponse>,
 ) -> std::result::Result<(), ClientError> {
     // Both at once: a member takes a request only once there is room for its reply.
@@ -72,7 +72,7 @@ async fn serve(
 
 async fn pass_on(
     requests: &WatchRequests<Sim>,
-    sent: &Line<WatchRequest>,
+    sent: &Pipe<WatchRequest>,
     responses: &Responses<pb::WatchResponse>,
 ) -> std::result::Result<(), ClientError> {
     while let Some(request) = responses.receive(sent).await {
@@ -243,7 +243,7 @@ impl WatchStream {
 }
 
 /// The requests of a stream.
-pub struct WatchRequestSender(Ending<WatchRequest>);
+pub struct WatchRequestSender(EndOnDrop<WatchRequest>);
 
 impl fmt::Debug for WatchRequestSender {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -62,8 +62,8 @@ pub(super) fn report(history: &History, options: &Options) -> Report {
     let added = (all.len() - history.len()) as u64;
     stats =
         Stats { ops: stats.ops - added, checked: stats.checked - added, reads: stats.reads - added, ..stats };
-    let heard = |watch: &Watch| watch.replies.iter().map(|reply| events(reply).len() as u64).sum::<u64>();
-    stats.events = history.watches().iter().map(heard).sum();
+    let received = |watch: &Watch| watch.replies.iter().map(|reply| events(reply).len() as u64).sum::<u64>();
+    stats.events = history.watches().iter().map(received).sum();
     match &mut verdict {
         Verdict::Illegal(violation) if violation.ops.iter().any(|&id| id >= history.len()) => {
             let source = if log.is_some() { "the members' log" } else { "watch events" };
@@ -108,12 +108,12 @@ fn writes<'r>(requests: impl Iterator<Item = &'r Request>) -> BTreeSet<(&'r [u8]
 /// Adds the events as reads at their revisions. Without them the checker could fill revisions without a known write in
 /// the wrong order. If every revision has a known write, the order is certain and the events are not needed.
 fn add_events(history: &History, now: u64, all: &mut History) {
-    let heard = || history.watches().iter().flat_map(|watch| &watch.replies).flat_map(events);
+    let received = || history.watches().iter().flat_map(|watch| &watch.replies).flat_map(events);
     let answers = || history.ops().iter().filter_map(|op| op.response());
     let known: BTreeSet<i64> =
         answers().filter(|answer| has_written(answer)).map(|answer| answer.revision()).collect();
     let told: BTreeMap<(i64, &[u8]), &Event> =
-        heard().map(|event| ((event.kv.mod_revision, &event.kv.key[..]), event)).collect();
+        received().map(|event| ((event.kv.mod_revision, &event.kv.key[..]), event)).collect();
     let newest = told.keys().next_back().map_or(1, |(revision, _)| *revision);
     let last = answers().map(Response::revision).max().unwrap_or(1).max(newest);
     if (2..=last).all(|revision| known.contains(&revision)) {
@@ -290,13 +290,13 @@ impl Checker<'_> {
             return Some(format!(
                 "was told {:?} of {} for revision {at}, which {}",
                 event.change,
-                etcd::told(&event.kv),
+                etcd::describe_kv(&event.kv),
                 done(change)
             ));
         }
         let before = change.before.as_ref().filter(|_| self.watch.prev_kv);
         let is_right = is_previous(event.prev_kv.as_ref(), before, || self.compactions.may_cover(at));
-        let told = |kv: Option<&KeyValue>| kv.map_or("nothing".into(), etcd::told);
+        let told = |kv: Option<&KeyValue>| kv.map_or("nothing".into(), etcd::describe_kv);
         (!is_right).then(|| {
             format!(
                 "was told that before revision {at} there was {}, and there was {}",
@@ -309,7 +309,7 @@ impl Checker<'_> {
 
 fn done(change: &Changed) -> String {
     match &change.after {
-        Some(after) => format!("put {}", etcd::told(after)),
+        Some(after) => format!("put {}", etcd::describe_kv(after)),
         None => format!("deleted {}", escape(&change.key)),
     }
 }

@@ -9,7 +9,7 @@ use std::{
     fmt,
 };
 
-use crate::history::{Change, Event, KeyValue, is_in_interval, is_true};
+use crate::history::{Change, Event, KeyValue, is_in_interval, matches_recorded};
 
 /// The changes of each revision, in order, as far as they are known: the events of a watch of every key.
 pub type Made = BTreeMap<i64, Vec<Event>>;
@@ -399,7 +399,7 @@ pub(super) fn is_pair(told: &KeyValue, truth: &KeyValue) -> bool {
     told.key == truth.key
         && told.value == truth.value
         && told.mod_revision == truth.mod_revision
-        && is_true(told.create_revision, truth.create_revision)
-        && is_true(told.version, truth.version)
-        && is_true(told.lease, truth.lease)
+        && matches_recorded(told.create_revision, truth.create_revision)
+        && matches_recorded(told.version, truth.version)
+        && matches_recorded(told.lease, truth.lease)
 }

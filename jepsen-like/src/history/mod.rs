@@ -18,7 +18,7 @@ pub use outcome::{ClientError, Outcome};
 pub use request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, TxnRequest,
 };
-pub(crate) use response::is_true;
+pub(crate) use response::matches_recorded;
 pub use response::{DeleteResponse, KeyValue, PutResponse, RangeResponse, Response, TxnResponse};
 pub(crate) use selection::{Fields, is_in_interval};
 pub use selection::{SortOrder, SortTarget};

@@ -54,7 +54,7 @@ impl KeyValue {
 }
 
 /// Whether a recorded number is the expected one, or was not recorded.
-pub(crate) fn is_true(recorded: i64, actual: i64) -> bool {
+pub(crate) fn matches_recorded(recorded: i64, actual: i64) -> bool {
     recorded == actual || recorded == KeyValue::NOT_RECORDED
 }
 

@@ -91,7 +91,7 @@ impl Chart {
             line: 0,
             call: ops[id].call,
             ret: ops[id].ret.filter(|_| ops[id].is_decided()),
-            label: etcd::told_op(&ops[id]),
+            label: etcd::describe_op(&ops[id]),
             mark: mark(id),
         };
         let mut bars: Vec<Bar> = shown.iter().map(bar).collect();

@@ -79,7 +79,7 @@ fn chart(ops: &[Op], txns: &[Txn], evidence: &[usize]) -> Chart {
     let last = evidence.iter().copied().max().unwrap_or(txns.len().saturating_sub(1));
     let mut shown: BTreeSet<usize> = (first..=last).take(BARS_MAX).filter(|&id| id < txns.len()).collect();
     shown.extend(evidence);
-    let bar = |&id: &usize| Bar::of_op(id, &ops[id], txn::told(&txns[id]), evidence);
+    let bar = |&id: &usize| Bar::of_op(id, &ops[id], txn::describe(&txns[id]), evidence);
     let left_out = (first, txns.len() - first - shown.len().min(txns.len() - first));
     Chart { bars: shown.iter().map(bar).collect(), orders: Vec::new(), left_out }
 }

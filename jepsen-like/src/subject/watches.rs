@@ -22,7 +22,7 @@ pub(super) fn is_watch(op: &Op) -> bool {
 
 /// All answers to one process, in order.
 #[derive(Default)]
-struct Seen<'o> {
+struct Received<'o> {
     revision: i64,
     /// The values, each with the operation that returned it.
     log: Vec<(&'o Value, usize)>,
@@ -30,7 +30,7 @@ struct Seen<'o> {
 }
 
 pub(super) fn check(ops: &[Op]) -> Result<Checked, ReadError> {
-    let mut by_process: BTreeMap<&Value, Seen<'_>> = BTreeMap::new();
+    let mut by_process: BTreeMap<&Value, Received<'_>> = BTreeMap::new();
     let mut violation = None;
     for (id, op) in ops.iter().enumerate().filter(|(_, op)| is_watch(op)) {
         match &op.end {
@@ -55,7 +55,7 @@ pub(super) fn check(ops: &[Op]) -> Result<Checked, ReadError> {
             End::Ok(_) | End::Failed | End::Unknown => {}
         }
     }
-    let mut all: Vec<Seen<'_>> = by_process.into_values().collect();
+    let mut all: Vec<Received<'_>> = by_process.into_values().collect();
     all.sort_by_key(|seen| (seen.revision, seen.log.len()));
     let violation = violation
         .or_else(|| all.windows(2).find_map(|pair| difference(&pair[0], &pair[1])))
@@ -78,7 +78,7 @@ pub(super) fn check(ops: &[Op]) -> Result<Checked, ReadError> {
 }
 
 /// How two watchers contradict each other, if they do.
-fn difference(behind: &Seen<'_>, ahead: &Seen<'_>) -> Option<(String, Vec<usize>)> {
+fn difference(behind: &Received<'_>, ahead: &Received<'_>) -> Option<(String, Vec<usize>)> {
     let pairs = behind.log.iter().zip(&ahead.log).enumerate();
     if let Some((n, (one, other))) = pairs.into_iter().find(|(_, (one, other))| one.0 != other.0) {
         let why = format!("event {} was {} for #{}, and {} for #{}", n + 1, one.0, one.1, other.0, other.1);
@@ -98,7 +98,7 @@ fn difference(behind: &Seen<'_>, ahead: &Seen<'_>) -> Option<(String, Vec<usize>
 }
 
 /// How the longest log contradicts the writes, if it does. A client may retry a write, so only its first event counts.
-fn against_writes(ops: &[Op], seen: &Seen<'_>) -> Option<(String, Vec<usize>)> {
+fn against_writes(ops: &[Op], seen: &Received<'_>) -> Option<(String, Vec<usize>)> {
     let mut writes: BTreeMap<&Value, usize> = BTreeMap::new();
     for (id, op) in ops.iter().enumerate().filter(|(_, op)| op.f == "write") {
         if writes.insert(&op.asked, id).is_some() {

@@ -16,11 +16,11 @@ use crate::etcd::{
 use crate::util::at_path;
 
 /// The writer's pause between two puts.
-const PAUSE: Duration = Duration::from_millis(10);
+const PUT_PAUSE: Duration = Duration::from_millis(10);
 /// How long the writer measures puts in each phase.
-const MEANWHILE: Duration = Duration::from_secs(5);
+const PHASE_TIME: Duration = Duration::from_secs(5);
 /// How late a lease may expire.
-const LATE: Duration = Duration::from_secs(2);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 /// Renewals in flight on one stream.
 const WINDOW: i64 = 100;
 
@@ -56,17 +56,18 @@ pub async fn run(args: &LeasesArgs) -> Result<ExitCode, String> {
         "", "calls", "a second", "p50", "p99", "max", "memory"
     );
     let writes = |count, span| tokio::spawn(write(server.connection.clone(), count, span));
-    print_puts("puts before", &server, writes(200, MEANWHILE)).await?;
-    let writer = writes(usize::MAX, MEANWHILE);
+    print_puts("puts before", &server, writes(200, PHASE_TIME)).await?;
+    let writer = writes(usize::MAX, PHASE_TIME);
     for_all_clients(args, &server, "grants", grant).await?;
     print_puts("puts meanwhile", &server, writer).await?;
     let renewed = Instant::now();
-    let writer = writes(usize::MAX, MEANWHILE);
+    let writer = writes(usize::MAX, PHASE_TIME);
     for_all_clients(args, &server, "renewals", renew).await?;
     print_puts("puts meanwhile", &server, writer).await?;
 
     // The leases expire in the order of their renewal.
-    tokio::time::sleep_until((renewed + Duration::from_secs(args.ttl.unsigned_abs()) + LATE).into()).await;
+    tokio::time::sleep_until((renewed + Duration::from_secs(args.ttl.unsigned_abs()) + EXPIRY_MARGIN).into())
+        .await;
     let (begin, before) = (Instant::now(), listed(&server.connection).await?);
     print_puts("puts during expiry", &server, writes(usize::MAX, Duration::from_secs(args.watch))).await?;
     let expired = before.saturating_sub(listed(&server.connection).await?);
@@ -78,12 +79,12 @@ pub async fn run(args: &LeasesArgs) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `act` in every client, each with its share of the leases.
+/// Runs `work` in every client, each with its share of the leases.
 async fn for_all_clients<F>(
     args: &LeasesArgs,
     server: &Server,
     what: &str,
-    act: impl Fn(Connection, Vec<i64>, i64) -> F,
+    work: impl Fn(Connection, Vec<i64>, i64) -> F,
 ) -> Result<(), String>
 where
     F: Future<Output = Result<Vec<Duration>, String>> + Send + 'static,
@@ -91,7 +92,7 @@ where
     let begin = Instant::now();
     let share = |client| (1..=args.count).skip(client as usize).step_by(args.clients as usize).collect();
     let tasks: Vec<_> = (0..args.clients)
-        .map(|client| tokio::spawn(act(server.connection.clone(), share(client), args.ttl)))
+        .map(|client| tokio::spawn(work(server.connection.clone(), share(client), args.ttl)))
         .collect();
     let mut times = Vec::new();
     for task in tasks {
@@ -139,7 +140,7 @@ async fn write(connection: Connection, count: usize, span: Duration) -> Result<V
         let asked = Instant::now();
         ask(&connection, path::PUT, encoded(&put)).await?;
         times.push(asked.elapsed());
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PUT_PAUSE).await;
     }
     Ok(times)
 }

@@ -1,7 +1,7 @@
 //! Answers of ranges that filter or sort.
 
 use super::{
-    execute::{Mismatch, pair, same, told},
+    execute::{Mismatch, describe_kv, pair, same},
     keys::Keys,
     store::{Store, Version},
 };
@@ -44,7 +44,7 @@ pub(super) fn check(
                 Some(_) => "which its interval, filters or limit leave out, or twice".to_owned(),
                 None => format!("and at revision {revision} there is no such key"),
             };
-            return Err(wrong(format!("it shows {}, {why}", told(kv))));
+            return Err(wrong(format!("it shows {}, {why}", describe_kv(kv))));
         };
         let shown = rest.remove(at);
         same(kv, shown.1, request.keys_only).map_err(wrong)?;

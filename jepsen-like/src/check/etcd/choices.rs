@@ -7,14 +7,14 @@ use std::{
 };
 
 use super::{
-    constraints::{ByKey, Constraints, Fact, Told},
+    constraints::{ByKey, Constraints, Fact, Shown},
     keys::KeySet,
     plan::{Candidate, Plan, Write},
     store::Store,
 };
 use crate::{
     check::fingerprint::hash_words,
-    history::{Request, is_true},
+    history::{Request, matches_recorded},
 };
 
 /// Candidates are named by their index in [`Plan::candidates`].
@@ -78,7 +78,7 @@ impl<'p, 'h> Choices<'p, 'h> {
     /// Finds the candidates that must have taken effect, and where. The comparisons of such a transaction add
     /// constraints.
     fn place(&mut self) {
-        let mut gaps: BTreeSet<i64> = self.constraints.told_gaps().collect();
+        let mut gaps: BTreeSet<i64> = self.constraints.shown_gaps().collect();
         while let Some(gap) = gaps.pop_first() {
             let facts = self.constraints.facts(gap);
             let &[c] = self.matching(gap, facts).as_slice() else { continue };
@@ -127,8 +127,10 @@ impl<'p, 'h> Choices<'p, 'h> {
     pub fn matching(&self, gap: i64, facts: &[Fact<'h>]) -> Vec<usize> {
         let Some(first) = facts.first() else { return Vec::new() };
         let of_value = |value| self.writers.get(&(first.key, value)).into_iter();
-        let able: Vec<&Vec<usize>> = match first.told {
-            Told::Pair { kv, keys_only: false } => of_value(Some(&*kv.value)).chain(of_value(None)).collect(),
+        let able: Vec<&Vec<usize>> = match first.shown {
+            Shown::Pair { kv, keys_only: false } => {
+                of_value(Some(&*kv.value)).chain(of_value(None)).collect()
+            }
             _ => self.putters.get(&first.key).into_iter().collect(),
         };
         let fits = |c: &usize| {
@@ -244,12 +246,12 @@ pub(super) fn can_write(plan: &Plan<'_>, request: &Request, fact: &Fact<'_>) -> 
     match request {
         Request::Put(put) => {
             put.key == plan.keys.name(fact.key)
-                && match fact.told {
-                    Told::Pair { kv, keys_only } => {
+                && match fact.shown {
+                    Shown::Pair { kv, keys_only } => {
                         (put.ignore_value || keys_only || put.value == kv.value)
-                            && (put.ignore_lease || is_true(kv.lease, put.lease))
+                            && (put.ignore_lease || matches_recorded(kv.lease, put.lease))
                     }
-                    Told::Creation(_) | Told::Put => true,
+                    Shown::Creation(_) | Shown::Put => true,
                 }
         }
         Request::Txn(txn) => txn.operations().any(|op| can_write(plan, op, fact)),

@@ -18,12 +18,12 @@ use crate::history::{CompareTarget, KeyValue, OpId, Request, TxnRequest};
 /// One thing that an answer shows of the write at a gap.
 pub(super) struct Fact<'h> {
     pub key: usize,
-    pub told: Told<'h>,
+    pub shown: Shown<'h>,
     pub by: OpId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Told<'h> {
+pub(super) enum Shown<'h> {
     /// The write left this pair; `keys_only`: the value is not shown.
     Pair {
         kv: &'h KeyValue,
@@ -61,7 +61,7 @@ pub(super) struct Constraints<'h> {
     facts: BTreeMap<i64, Vec<Fact<'h>>>,
     /// Only for keys that a candidate can change.
     keys: BTreeMap<usize, KeyConstraints>,
-    /// The revisions at which each key is seen, if there are more than [`MANY`] keys.
+    /// The revisions at which each key is seen, if there are more than [`SCANNED_MAX`] keys.
     sightings: Vec<(i64, usize)>,
     /// The gaps whose changed keys are known.
     enumerated: Vec<i64>,
@@ -71,7 +71,7 @@ pub(super) struct Constraints<'h> {
 pub(super) type ByKey = BTreeMap<usize, Vec<usize>>;
 
 /// The most keys, or later sightings, to search for required writes.
-const MANY: usize = 1_000;
+const SCANNED_MAX: usize = 1_000;
 
 /// The most incomplete sightings to pass in search of a complete one.
 const SIGHTINGS_AHEAD: usize = 8;
@@ -147,7 +147,7 @@ impl<'h> Constraints<'h> {
             of_key.puts.dedup();
             of_key.sightings.sort_by_key(|sighting| sighting.at);
         }
-        if self.keys.len() > MANY {
+        if self.keys.len() > SCANNED_MAX {
             let seen = |(&key, of_key): (&usize, &KeyConstraints)| {
                 of_key.sightings.iter().map(|sighting| (sighting.at, key)).collect::<Vec<_>>()
             };
@@ -201,7 +201,7 @@ impl<'h> Constraints<'h> {
     }
 
     /// The gaps of which answers show any fact.
-    pub fn told_gaps(&self) -> impl Iterator<Item = i64> {
+    pub fn shown_gaps(&self) -> impl Iterator<Item = i64> {
         self.facts.keys().copied()
     }
 
@@ -279,7 +279,7 @@ impl<'h> Constraints<'h> {
             self.keys.iter().filter_map(required_of).collect()
         } else {
             let from = self.sightings.partition_point(|&(at, _)| at < revision);
-            let soon: KeySet = self.sightings[from..].iter().take(MANY).map(|&(_, key)| key).collect();
+            let soon: KeySet = self.sightings[from..].iter().take(SCANNED_MAX).map(|&(_, key)| key).collect();
             soon.iter().filter_map(|key| required_of(self.keys.get_key_value(key)?)).collect()
         };
         required_writes.sort_unstable();

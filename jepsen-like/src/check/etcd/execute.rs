@@ -7,7 +7,7 @@ use super::{
 };
 use crate::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, DeleteResponse, KeyValue, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, Request, Response, TxnRequest, TxnResponse, is_true, text::escape,
+    RangeRequest, RangeResponse, Request, Response, TxnRequest, TxnResponse, matches_recorded, text::escape,
 };
 
 /// An answer that differs from the model's.
@@ -127,18 +127,18 @@ pub(super) fn same(kv: &KeyValue, version: &Version<'_>, keys_only: bool) -> Res
     let value_differs = if keys_only { !kv.value.is_empty() } else { kv.value != version.value };
     if value_differs
         || kv.mod_revision != version.revision
-        || !is_true(kv.create_revision, version.create)
-        || !is_true(kv.version, version.version)
-        || !is_true(kv.lease, version.lease)
+        || !matches_recorded(kv.create_revision, version.create)
+        || !matches_recorded(kv.version, version.version)
+        || !matches_recorded(kv.lease, version.lease)
     {
-        return Err(format!("it shows {}, where {} belongs", told(kv), pair(&kv.key, version)));
+        return Err(format!("it shows {}, where {} belongs", describe_kv(kv), pair(&kv.key, version)));
     }
     Ok(())
 }
 
 fn absent(keys: &Keys<'_>, kv: &KeyValue, revision: i64) -> Mismatch {
     Mismatch::new(
-        format!("it shows {}, and at revision {revision} there is no such key", told(kv)),
+        format!("it shows {}, and at revision {revision} there is no such key", describe_kv(kv)),
         [keys.id(&kv.key)],
     )
 }
@@ -152,7 +152,7 @@ pub(super) fn pair(key: &[u8], version: &Version<'_>) -> String {
     describe(key, version.value, version.create, version.revision, version.version, version.lease)
 }
 
-pub(crate) fn told(kv: &KeyValue) -> String {
+pub(crate) fn describe_kv(kv: &KeyValue) -> String {
     describe(&kv.key, &kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
 }
 
@@ -226,7 +226,7 @@ impl<'h> Execution<'_, 'h> {
             (Some(kv), Some(version)) if kv.key == request.key => same(kv, &version, false)
                 .map_err(|text| Mismatch::new(format!("as previous pair {text}"), [key])),
             (Some(kv), _) => Err(Mismatch::new(
-                format!("it shows {} as previous pair, where none belongs", told(kv)),
+                format!("it shows {} as previous pair, where none belongs", describe_kv(kv)),
                 [key],
             )),
             (None, Some(version)) => Err(Mismatch::new(
@@ -278,7 +278,7 @@ impl<'h> Execution<'_, 'h> {
             if kv.key != self.keys.name(*key) {
                 let text = format!(
                     "it shows {} as previous pair, where {} belongs",
-                    told(kv),
+                    describe_kv(kv),
                     pair(self.keys.name(*key), version)
                 );
                 return Err(Mismatch::new(text, interval));

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::{
     choices::can_write,
-    constraints::{Constraints, Told},
-    execute::{Mismatch, told},
+    constraints::{Constraints, Shown},
+    execute::{Mismatch, describe_kv},
     keys::Keys,
     plan::{Candidate, Duplicate, Plan, Write},
     store::Store,
@@ -96,10 +96,10 @@ pub(super) fn gap(
     let (kind, mut sentence) = match constraints.facts(revision).first() {
         Some(fact) => {
             involved.push(fact.by);
-            let what = match fact.told {
-                Told::Pair { kv, .. } => format!("{}, written at", told(kv)),
-                Told::Creation(kv) => format!("{}, created at", told(kv)),
-                Told::Put => format!("that {} was put at", escape(plan.keys.name(fact.key))),
+            let what = match fact.shown {
+                Shown::Pair { kv, .. } => format!("{}, written at", describe_kv(kv)),
+                Shown::Creation(kv) => format!("{}, created at", describe_kv(kv)),
+                Shown::Put => format!("that {} was put at", escape(plan.keys.name(fact.key))),
             };
             let sentence = format!(
                 "{} shows {what} revision {revision}, and no write of this history can have done that",
@@ -217,17 +217,17 @@ pub(super) fn names(keys: &Keys<'_>, ids: &[usize]) -> String {
 
 /// An operation's number and request, as the subject of a sentence.
 pub(super) fn short(id: OpId, request: &Request) -> String {
-    format!("#{id} ({})", ask(request))
+    format!("#{id} ({})", describe_request(request))
 }
 
 fn line(id: OpId, op: &Operation) -> String {
     let ret = op.ret.map_or_else(|| "…".to_owned(), |ret| ret.to_string());
-    format!("#{id} client {} [{}, {ret}] {}", op.client, op.call, told_op(op))
+    format!("#{id} client {} [{}, {ret}] {}", op.client, op.call, describe_op(op))
 }
 
 /// An operation's request and outcome.
-pub(crate) fn told_op(op: &Operation) -> String {
-    format!("{} -> {}", ask(&op.request), outcome(&op.outcome))
+pub(crate) fn describe_op(op: &Operation) -> String {
+    format!("{} -> {}", describe_request(&op.request), outcome(&op.outcome))
 }
 
 fn interval(key: &[u8], range_end: &[u8]) -> String {
@@ -256,7 +256,7 @@ fn sorting(range: &RangeRequest) -> String {
     }
 }
 
-fn ask(request: &Request) -> String {
+fn describe_request(request: &Request) -> String {
     match request {
         Request::Range(range) => {
             let mut text = format!("get {}", interval(&range.key, &range.range_end));
@@ -301,7 +301,7 @@ fn ask(request: &Request) -> String {
         Request::Delete(delete) => format!("delete {}", interval(&delete.key, &delete.range_end)),
         Request::Txn(txn) => {
             let compares: Vec<_> = txn.compares.iter().map(comparison).collect();
-            let branch = |ops: &[Request]| ops.iter().map(ask).collect::<Vec<_>>().join(", ");
+            let branch = |ops: &[Request]| ops.iter().map(describe_request).collect::<Vec<_>>().join(", ");
             format!(
                 "txn if [{}] then [{}] else [{}]",
                 compares.join(", "),
@@ -334,7 +334,9 @@ fn comparison(compare: &Compare) -> String {
 
 fn outcome(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Ok(response) => format!("{} at revision {}", answer(response), response.revision()),
+        Outcome::Ok(response) => {
+            format!("{} at revision {}", describe_response(response), response.revision())
+        }
         Outcome::Failed(error) => format!("refused: {}", refused(error)),
         Outcome::Unknown(text) => format!("unknown: {text}"),
     }
@@ -350,22 +352,23 @@ fn refused(error: &ClientError) -> &str {
     }
 }
 
-fn answer(response: &Response) -> String {
+fn describe_response(response: &Response) -> String {
     match response {
         Response::Range(range) if range.kvs.is_empty() => format!("nothing, count {}", range.count),
         Response::Range(range) => {
-            let mut kvs: Vec<_> = range.kvs.iter().take(KEYS_SHOWN).map(told).collect();
+            let mut kvs: Vec<_> = range.kvs.iter().take(KEYS_SHOWN).map(describe_kv).collect();
             if range.kvs.len() > KEYS_SHOWN {
                 kvs.push(format!("and {} more", range.kvs.len() - KEYS_SHOWN));
             }
             kvs.join(", ")
         }
-        Response::Put(put) => {
-            put.prev_kv.as_ref().map_or_else(|| "done".into(), |kv| format!("done, before: {}", told(kv)))
-        }
+        Response::Put(put) => put
+            .prev_kv
+            .as_ref()
+            .map_or_else(|| "done".into(), |kv| format!("done, before: {}", describe_kv(kv))),
         Response::Delete(delete) => format!("deleted {}", delete.deleted),
         Response::Txn(txn) => {
-            let inner: Vec<_> = txn.responses.iter().map(answer).collect();
+            let inner: Vec<_> = txn.responses.iter().map(describe_response).collect();
             format!("succeeded={} [{}]", txn.succeeded, inner.join("; "))
         }
         Response::Compact { .. } | Response::LeaseRevoke { .. } => "done".into(),

@@ -36,10 +36,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::revision_log::{Changed, Revision, RevisionLog};
-pub(crate) use self::{execute::told, explain::told_op, revision_log::read, shape::has_written};
+pub(crate) use self::{execute::describe_kv, explain::describe_op, revision_log::read, shape::has_written};
 use self::{
     plan::Plan,
-    search::{End, Pace, Search},
+    search::{Restarts, Search, SearchResult},
 };
 use super::{Report, Stats, Verdict, ViolationKind};
 use crate::history::{History, KeyValue, Operation, Outcome, Request, Response};
@@ -102,29 +102,29 @@ pub fn check(history: &History, options: &Options) -> Verdict {
 }
 
 pub fn report(history: &History, options: &Options) -> Report {
-    run(history, options, Pace::default(), &mut None)
+    run(history, options, Restarts::default(), &mut None)
 }
 
 /// [`report`], with the changes of each revision if the history is legal.
 pub(super) fn report_with_log(history: &History, options: &Options) -> (Report, Option<RevisionLog>) {
     let mut log = Some(RevisionLog::default());
-    let report = run(history, options, Pace::default(), &mut log);
+    let report = run(history, options, Restarts::default(), &mut log);
     (report, log)
 }
 
 #[cfg(test)]
-fn report_with(history: &History, options: &Options, pace: Pace) -> Report {
-    run(history, options, pace, &mut None)
+fn report_with(history: &History, options: &Options, restarts: Restarts) -> Report {
+    run(history, options, restarts, &mut None)
 }
 
-fn run(history: &History, options: &Options, pace: Pace, log: &mut Option<RevisionLog>) -> Report {
+fn run(history: &History, options: &Options, restarts: Restarts, log: &mut Option<RevisionLog>) -> Report {
     let ops = history.ops();
     let mut stats =
         Stats { ops: ops.len() as u64, revision_max: options.initial_revision, ..Stats::default() };
     for op in ops {
         count(op, &mut stats);
     }
-    let verdict = check_stages(history, options, pace, &mut stats, log);
+    let verdict = check_stages(history, options, restarts, &mut stats, log);
     Report { verdict, stats }
 }
 
@@ -148,7 +148,7 @@ fn count(op: &Operation, stats: &mut Stats) {
 fn check_stages(
     history: &History,
     options: &Options,
-    pace: Pace,
+    restarts: Restarts,
     stats: &mut Stats,
     log: &mut Option<RevisionLog>,
 ) -> Verdict {
@@ -170,13 +170,13 @@ fn check_stages(
     if let Some((id, by)) = order::first_violation(ops, &floors) {
         return Verdict::Illegal(explain::order(ops, id, by));
     }
-    let mut search = Search::new(&plan, &options.initial, options.budget, pace);
+    let mut search = Search::new(&plan, &options.initial, options.budget, restarts);
     let end = search.run();
     stats.states = search.states;
     stats.backtracks = search.backtracks;
     match end {
-        End::Impossible(impossible) => return Verdict::Illegal(impossible.violation),
-        End::OutOfBudget { revision } => {
+        SearchResult::Impossible(impossible) => return Verdict::Illegal(impossible.violation),
+        SearchResult::OutOfBudget { revision } => {
             let hardest = search
                 .hardest()
                 .map_or_else(String::new, |text| format!("\n  the furthest way ends so: {text}"));
@@ -185,7 +185,7 @@ fn check_stages(
                 stats.states, plan.last, stats.unknown_fate
             ));
         }
-        End::Explained => {}
+        SearchResult::Explained => {}
     }
     (stats.unknown_placed, stats.expiries) = search.placed();
     if let Some(log) = log {

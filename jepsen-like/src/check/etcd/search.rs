@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::{
     choices::Choices,
-    constraints::{Fact, Told},
+    constraints::{Fact, Shown},
     execute::{self, Mismatch, apply, attached, check_range},
     explain::{self, Impossible},
     keys::KeySet,
@@ -24,26 +24,26 @@ use crate::{
 
 /// When to try the candidates in another order.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct Restarts {
     /// States without a new revision before the first change of order; each further one gets twice as many.
     pub patience: u64,
     /// Choices that the first change of order takes back; each further one takes back twice as many.
     pub choices_back: usize,
 }
 
-impl Default for Pace {
+impl Default for Restarts {
     fn default() -> Self {
         Self { patience: 500, choices_back: 16 }
     }
 }
 
 /// After so many revisions without another change of order, the search returns to the default order.
-const AT_EASE: i64 = 64;
+const EASY_REVISIONS: i64 = 64;
 
 /// Failed situations to remember.
 const REMEMBERED_MAX: usize = 200_000;
 
-pub(super) enum End {
+pub(super) enum SearchResult {
     /// An order of writes explains the history.
     Explained,
     Impossible(Box<Impossible>),
@@ -84,10 +84,10 @@ pub(super) struct Search<'p, 'h> {
     grants: BTreeMap<i64, u64>,
     /// Changes of the order in which candidates are tried. One order often finds at once what another finds hard.
     attempt: u64,
-    pace: Pace,
+    restarts: Restarts,
     /// Changes of the order since a new revision was reached.
     stuck: u32,
-    /// Changes of the order since the last [`AT_EASE`] easy revisions, and the revision of the newest change.
+    /// Changes of the order since the last [`EASY_REVISIONS`] easy revisions, and the revision of the newest change.
     spread: u32,
     hard_at: i64,
     /// The newest revision ever reached, and the effort until then.
@@ -102,7 +102,7 @@ pub(super) struct Search<'p, 'h> {
 }
 
 impl<'p, 'h> Search<'p, 'h> {
-    pub fn new(plan: &'p Plan<'h>, initial: &'h [KeyValue], budget: u64, pace: Pace) -> Self {
+    pub fn new(plan: &'p Plan<'h>, initial: &'h [KeyValue], budget: u64, restarts: Restarts) -> Self {
         let store = Store::new(&plan.keys, plan.origin, initial);
         let mut search = Self {
             plan,
@@ -115,7 +115,7 @@ impl<'p, 'h> Search<'p, 'h> {
             deepest: None,
             grants: BTreeMap::new(),
             attempt: 0,
-            pace,
+            restarts,
             stuck: 0,
             spread: 0,
             hard_at: plan.origin,
@@ -141,15 +141,15 @@ impl<'p, 'h> Search<'p, 'h> {
         search
     }
 
-    pub fn run(&mut self) -> End {
+    pub fn run(&mut self) -> SearchResult {
         let mut step = self.observe();
         loop {
             match step {
                 Ok(()) if self.store.revision() == self.plan.last => {
-                    return End::Explained;
+                    return SearchResult::Explained;
                 }
                 Ok(()) if self.effort >= self.effort_max => {
-                    return End::OutOfBudget { revision: self.store.revision() };
+                    return SearchResult::OutOfBudget { revision: self.store.revision() };
                 }
                 Ok(()) if self.is_stuck() => {
                     self.step_back();
@@ -159,10 +159,10 @@ impl<'p, 'h> Search<'p, 'h> {
                 Err(conflict) => {
                     if !self.backtrack(conflict) {
                         if self.out_of_budget {
-                            return End::OutOfBudget { revision: self.store.revision() };
+                            return SearchResult::OutOfBudget { revision: self.store.revision() };
                         }
                         let impossible = self.deepest.take().expect("a failed replay has failed somewhere");
-                        return End::Impossible(Box::new(impossible));
+                        return SearchResult::Impossible(Box::new(impossible));
                     }
                     step = self.observe();
                 }
@@ -176,18 +176,18 @@ impl<'p, 'h> Search<'p, 'h> {
             self.reached = self.store.revision();
             self.reached_after = self.effort;
             self.stuck = 0;
-            if self.spread > 0 && self.reached > self.hard_at + AT_EASE {
+            if self.spread > 0 && self.reached > self.hard_at + EASY_REVISIONS {
                 self.spread = 0;
                 self.reorder();
             }
         }
-        self.effort - self.reached_after >= self.pace.patience << self.stuck.min(32)
+        self.effort - self.reached_after >= self.restarts.patience << self.stuck.min(32)
     }
 
     /// Takes back some of the newest choices and goes on in another order. Both the number of choices and the time
     /// until the next change grow, so in the end the search is exhaustive.
     fn step_back(&mut self) {
-        let keep = self.frames.len().saturating_sub(self.pace.choices_back << self.stuck.min(32));
+        let keep = self.frames.len().saturating_sub(self.restarts.choices_back << self.stuck.min(32));
         while self.frames.len() > keep {
             let frame = self.frames.pop().expect("there are more than are kept");
             if let Some(c) = frame.chosen {
@@ -224,7 +224,7 @@ impl<'p, 'h> Search<'p, 'h> {
 
     /// Whether the write at `revision`, or at least its effect on `key`, is certain.
     pub fn is_certain(&self, revision: i64, key: Option<usize>) -> bool {
-        let is_shown = |fact: &Fact<'_>| Some(fact.key) == key && matches!(fact.told, Told::Pair { .. });
+        let is_shown = |fact: &Fact<'_>| Some(fact.key) == key && matches!(fact.shown, Shown::Pair { .. });
         !self.plan.is_gap(revision) || self.choices.constraints.facts(revision).iter().any(is_shown)
     }
 
@@ -501,10 +501,10 @@ impl<'p, 'h> Search<'p, 'h> {
             return false;
         }
         let told = self.choices.constraints.facts(gap).iter().all(|fact| {
-            self.store.live(fact.key).is_some_and(|version| match fact.told {
-                Told::Pair { kv, keys_only } => execute::same(kv, version, keys_only).is_ok(),
-                Told::Creation(_) => version.create == gap,
-                Told::Put => version.revision == gap,
+            self.store.live(fact.key).is_some_and(|version| match fact.shown {
+                Shown::Pair { kv, keys_only } => execute::same(kv, version, keys_only).is_ok(),
+                Shown::Creation(_) => version.create == gap,
+                Shown::Put => version.revision == gap,
             })
         });
         told && self

@@ -51,7 +51,7 @@ fn txn_form(request: &TxnRequest, response: &TxnResponse, upto: i64) -> Option<S
 /// An answer never shows a change that is newer than its own revision.
 fn newer(kvs: &[KeyValue], upto: i64) -> Option<String> {
     let kv = kvs.iter().find(|kv| kv.mod_revision > upto || kv.create_revision > kv.mod_revision)?;
-    Some(format!("it shows {}, and its answer says revision {upto}", super::execute::told(kv)))
+    Some(format!("it shows {}, and its answer says revision {upto}", super::execute::describe_kv(kv)))
 }
 
 /// Whether the answer says that the store changed. The answer to a revoke never does.

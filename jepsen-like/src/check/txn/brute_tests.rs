@@ -190,9 +190,9 @@ fn long_correct_histories_are_legal() {
         let facts = Facts::of(&txns, &writers, &graph).expect("registers are read");
         assert!(strict::infer(&facts, &mut graph).is_none(), "{n}");
         match order::search(&facts, &graph) {
-            order::Found::Order => {}
-            order::Found::Unknown => undecided += 1,
-            order::Found::None(ops) => panic!("{n}: {ops:?}"),
+            order::SearchResult::Order => {}
+            order::SearchResult::Unknown => undecided += 1,
+            order::SearchResult::NoOrder(ops) => panic!("{n}: {ops:?}"),
         }
     }
     assert_eq!(undecided, 0);

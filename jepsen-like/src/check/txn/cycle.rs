@@ -3,14 +3,13 @@
 use std::collections::VecDeque;
 
 use super::{
-    Level, Txn,
-    graph::{Graph, Why},
-    told,
+    Level, Txn, describe,
+    graph::{Dependency, Graph},
 };
 use crate::check::{Violation, ViolationKind};
 
 /// Transactions with the reason why each came before the next one.
-pub(super) type Cycle<'t> = Vec<(usize, Why<'t>)>;
+pub(super) type Cycle<'t> = Vec<(usize, Dependency<'t>)>;
 
 /// Nodes at which to look for a short cycle.
 const STARTS_MAX: usize = 200;
@@ -101,7 +100,8 @@ fn components(graph: &Graph<'_>, rank: u8) -> (Vec<u32>, Vec<u32>) {
 
 /// The shortest cycle through `start`.
 fn around<'t>(graph: &Graph<'t>, rank: u8, component: &[u32], start: u32) -> Option<Cycle<'t>> {
-    let mut came_from: std::collections::BTreeMap<u32, (u32, Why<'t>)> = std::collections::BTreeMap::new();
+    let mut came_from: std::collections::BTreeMap<u32, (u32, Dependency<'t>)> =
+        std::collections::BTreeMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
         for &(to, why) in &graph.edges[node as usize] {
@@ -123,21 +123,21 @@ fn around<'t>(graph: &Graph<'t>, rank: u8, component: &[u32], start: u32) -> Opt
 
 fn way_back<'t>(
     graph: &Graph<'t>,
-    came_from: &std::collections::BTreeMap<u32, (u32, Why<'t>)>,
+    came_from: &std::collections::BTreeMap<u32, (u32, Dependency<'t>)>,
     start: u32,
 ) -> Cycle<'t> {
     let mut cycle = Vec::new();
     let mut node = start;
-    let mut reason = Why::Same;
+    let mut reason = Dependency::Same;
     loop {
         let (before, why) = came_from[&node];
-        if why != Why::Same {
+        if why != Dependency::Same {
             reason = why;
         }
         node = before;
         if (node as usize) < graph.txns {
             cycle.push((node as usize, reason));
-            reason = Why::Same;
+            reason = Dependency::Same;
         }
         if node == start {
             cycle.reverse();
@@ -147,15 +147,15 @@ fn way_back<'t>(
 }
 
 pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>) -> Violation {
-    let count = |is_one: fn(&Why<'_>) -> bool| cycle.iter().filter(|(_, why)| is_one(why)).count();
-    let missed = count(|why| matches!(why, Why::Missed(_) | Why::Preceded(_)));
+    let count = |is_one: fn(&Dependency<'_>) -> bool| cycle.iter().filter(|(_, why)| is_one(why)).count();
+    let missed = count(|why| matches!(why, Dependency::Missed(_) | Dependency::Preceded(_)));
     let name = match missed {
-        0 if count(|why| matches!(why, Why::Seen(_))) == 0 => "G0",
+        0 if count(|why| matches!(why, Dependency::Seen(_))) == 0 => "G0",
         0 => "G1c",
         1 => "G-single",
         _ => "G2-item",
     };
-    let is_timed = count(|why| why.rank() == Why::Time.rank()) > 0;
+    let is_timed = count(|why| why.rank() == Dependency::Time.rank()) > 0;
     let mut text = format!(
         "each of these {} transactions came before the next one, and the last before the first ({name}{})",
         cycle.len(),
@@ -164,14 +164,16 @@ pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>) -> Violation {
     for (n, (id, why)) in cycle.iter().enumerate() {
         let next = cycle[(n + 1) % cycle.len()].0;
         let reason = match why {
-            Why::Overwritten(key) | Why::Followed(key) => format!("#{next} wrote to {key} after it"),
-            Why::Seen(key) => format!("#{next} saw what it wrote to {key}"),
-            Why::Missed(key) | Why::Preceded(key) => {
+            Dependency::Overwritten(key) | Dependency::Followed(key) => {
+                format!("#{next} wrote to {key} after it")
+            }
+            Dependency::Seen(key) => format!("#{next} saw what it wrote to {key}"),
+            Dependency::Missed(key) | Dependency::Preceded(key) => {
                 format!("#{next} wrote to {key} what it did not see")
             }
-            Why::Time | Why::Same => format!("it had ended when #{next} began"),
+            Dependency::Time | Dependency::Same => format!("it had ended when #{next} began"),
         };
-        text.push_str(&format!("\n    #{id} {}\n        {reason}", told(&txns[*id])));
+        text.push_str(&format!("\n    #{id} {}\n        {reason}", describe(&txns[*id])));
     }
     let ops = cycle.iter().map(|(id, _)| *id).collect();
     Violation { kind: ViolationKind::NotLinearizable, text, ops }

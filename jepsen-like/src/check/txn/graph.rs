@@ -4,7 +4,7 @@ use super::{Fate, Txn};
 use crate::formats::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why<'t> {
+pub(super) enum Dependency<'t> {
     /// The second overwrote a value of the first.
     Overwritten(&'t Value),
     /// The second read a value of the first.
@@ -21,14 +21,14 @@ pub(super) enum Why<'t> {
     Same,
 }
 
-impl Why<'_> {
+impl Dependency<'_> {
     /// Edges are used in this order: the fewer kinds a cycle needs, the worse it is.
     pub fn rank(self) -> u8 {
         match self {
-            Why::Same | Why::Overwritten(_) => 0,
-            Why::Seen(_) => 1,
-            Why::Missed(_) => 2,
-            Why::Followed(_) | Why::Preceded(_) | Why::Time => 3,
+            Dependency::Same | Dependency::Overwritten(_) => 0,
+            Dependency::Seen(_) => 1,
+            Dependency::Missed(_) => 2,
+            Dependency::Followed(_) | Dependency::Preceded(_) | Dependency::Time => 3,
         }
     }
 }
@@ -36,7 +36,7 @@ impl Why<'_> {
 pub(super) struct Graph<'t> {
     pub txns: usize,
     /// By the earlier node. Nodes from `txns` on are virtual: they stand for no transaction and save edges.
-    pub edges: Vec<Vec<(u32, Why<'t>)>>,
+    pub edges: Vec<Vec<(u32, Dependency<'t>)>>,
 }
 
 /// Nodes that can be reached together by one or two edges.
@@ -63,18 +63,18 @@ impl<'t> Graph<'t> {
         // Two virtual nodes for each member: one leads to it and all later ones, the other to it and all earlier ones.
         for (n, &member) in members.iter().enumerate() {
             let (later, earlier) = (self.virtual_node(), self.virtual_node());
-            self.add(later, member, Why::Same);
-            self.add(earlier, member, Why::Same);
+            self.add(later, member, Dependency::Same);
+            self.add(earlier, member, Dependency::Same);
             if n > 0 {
-                self.add(later - 2, later, Why::Same);
-                self.add(earlier, earlier - 2, Why::Same);
+                self.add(later - 2, later, Dependency::Same);
+                self.add(earlier, earlier - 2, Dependency::Same);
             }
         }
         Group { members, first_virtual }
     }
 
     /// `before` came before all members of the group but itself.
-    pub fn add_group(&mut self, before: usize, group: &Group, why: Why<'t>) {
+    pub fn add_group(&mut self, before: usize, group: &Group, why: Dependency<'t>) {
         let (earlier, later) = match group.members.binary_search(&before) {
             Ok(n) => (n, n + 1),
             Err(_) => (0, 0),
@@ -87,7 +87,7 @@ impl<'t> Graph<'t> {
         }
     }
 
-    pub fn add(&mut self, before: usize, after: usize, why: Why<'t>) {
+    pub fn add(&mut self, before: usize, after: usize, why: Dependency<'t>) {
         if before != after {
             self.edges[before].push((after as u32, why));
         }
@@ -107,12 +107,12 @@ impl<'t> Graph<'t> {
         for (_, is_answer, id) in events {
             if is_answer {
                 let now = self.virtual_node();
-                self.add(id, now, Why::Time);
+                self.add(id, now, Dependency::Time);
                 if let Some(last) = last.replace(now) {
-                    self.add(last, now, Why::Same);
+                    self.add(last, now, Dependency::Same);
                 }
             } else if let Some(last) = last {
-                self.add(last, id, Why::Same);
+                self.add(last, id, Dependency::Same);
             }
         }
     }

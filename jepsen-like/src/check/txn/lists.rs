@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Access, Fate, Txn, Writers,
-    graph::{Graph, Why},
+    graph::{Dependency, Graph},
     wrong,
 };
 use crate::{
@@ -53,11 +53,11 @@ pub(super) fn infer<'t>(
         let reads = &reads[key];
         let len = versions[key].len();
         for read in reads.iter().filter(|read| read.list.len() == len) {
-            graph.add_group(read.by, &later, Why::Missed(key));
+            graph.add_group(read.by, &later, Dependency::Missed(key));
         }
         let last = reads.iter().find_map(|read| read.list.last().filter(|_| read.list.len() == len));
         if let Some(&(writer, _)) = last.and_then(|last| writers.by_value.get(&(key, last))) {
-            graph.add_group(writer, &later, Why::Overwritten(key));
+            graph.add_group(writer, &later, Dependency::Overwritten(key));
         }
     }
     Ok(())
@@ -86,7 +86,7 @@ fn order<'t>(
         writer_of.push(writer);
     }
     for pair in writer_of.windows(2) {
-        graph.add(pair[0], pair[1], Why::Overwritten(key));
+        graph.add(pair[0], pair[1], Dependency::Overwritten(key));
     }
     for Read { by, list } in reads {
         if longest.list[..list.len()] != **list {
@@ -100,12 +100,12 @@ fn order<'t>(
         let own = list.iter().rev().take_while(|value| writers.by_value[&(key, *value)].0 == *by).count();
         let len = list.len() - own;
         if let Some(before) = len.checked_sub(1) {
-            graph.add(writer_of[before], *by, Why::Seen(key));
+            graph.add(writer_of[before], *by, Dependency::Seen(key));
         }
         if own == 0
             && let Some(&next) = writer_of.get(len)
         {
-            graph.add(*by, next, Why::Missed(key));
+            graph.add(*by, next, Dependency::Missed(key));
         }
     }
     Ok(())

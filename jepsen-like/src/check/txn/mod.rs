@@ -38,7 +38,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use self::{facts::Facts, graph::Graph, order::Found};
+use self::{facts::Facts, graph::Graph, order::SearchResult};
 use super::{Stats, Verdict, Violation, ViolationKind};
 use crate::formats::Value;
 
@@ -157,7 +157,7 @@ fn check_registers<'t>(
     {
         return Some(cycle::violation(txns, &cycle));
     }
-    let Found::None(ops) = order::search(&facts, graph) else { return None };
+    let SearchResult::NoOrder(ops) = order::search(&facts, graph) else { return None };
     let why = "no order of the transactions explains what they read; where one leads furthest, none of these can come next";
     Some(wrong(txns, ViolationKind::NotLinearizable, why.into(), &ops))
 }
@@ -215,12 +215,12 @@ impl<'t> Writers<'t> {
 fn wrong(txns: &[Txn], kind: ViolationKind, why: String, ops: &[usize]) -> Violation {
     let mut text = why;
     for &id in ops {
-        text.push_str(&format!("\n    #{id} {}", told(&txns[id])));
+        text.push_str(&format!("\n    #{id} {}", describe(&txns[id])));
     }
     Violation { kind, text, ops: ops.to_vec() }
 }
 
-pub(crate) fn told(txn: &Txn) -> String {
+pub(crate) fn describe(txn: &Txn) -> String {
     const ITEMS_MAX: usize = 12;
     let access = |access: &Access| match access {
         Access::Append(key, value) => format!("append {value} to {key}"),

@@ -15,10 +15,10 @@ fn budget(txns: usize) -> usize {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum SearchResult {
     Order,
     /// No order exists. None of these transactions can come next where an order leads furthest.
-    None(Vec<usize>),
+    NoOrder(Vec<usize>),
     /// The budget is used up.
     Unknown,
 }
@@ -55,7 +55,7 @@ struct Search<'f, 't> {
     tried: usize,
 }
 
-pub(super) fn search(facts: &Facts<'_>, graph: &Graph<'_>) -> Found {
+pub(super) fn search(facts: &Facts<'_>, graph: &Graph<'_>) -> SearchResult {
     let mut waiting = vec![0_u32; graph.edges.len()];
     graph.edges.iter().flatten().for_each(|(to, _)| waiting[*to as usize] += 1);
     let mut readers = BTreeMap::new();
@@ -85,17 +85,17 @@ pub(super) fn search(facts: &Facts<'_>, graph: &Graph<'_>) -> Found {
 }
 
 impl Search<'_, '_> {
-    fn run(&mut self, total: usize, budget: usize) -> Found {
+    fn run(&mut self, total: usize, budget: usize) -> SearchResult {
         let mut seen = BTreeSet::new();
         let mut furthest = (0, Vec::new());
         let mut choices = vec![Choice { steps: Vec::new(), others: Vec::new() }];
         loop {
             let mut steps = self.read_all();
             if self.done == total {
-                return Found::Order;
+                return SearchResult::Order;
             }
             if self.tried > budget {
-                return Found::Unknown;
+                return SearchResult::Unknown;
             }
             if self.done >= furthest.0 {
                 furthest = (self.done, self.ready.iter().map(|(_, txn)| *txn as usize).collect());
@@ -111,7 +111,7 @@ impl Search<'_, '_> {
                     break;
                 }
                 let Some(Choice { steps, others }) = choices.pop().filter(|_| !choices.is_empty()) else {
-                    return Found::None(furthest.1);
+                    return SearchResult::NoOrder(furthest.1);
                 };
                 steps.into_iter().rev().for_each(|step| self.back(step));
                 next = others;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Access, Fate, Txn, Writers,
-    graph::{Graph, Group, Why},
+    graph::{Dependency, Graph, Group},
     wrong,
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(super) fn infer<'t>(
                     return Err(wrong(txns, ViolationKind::ReadMismatch, why, &[writer]));
                 }
                 written.entry(key).or_default().push(writer);
-                version.readers.iter().for_each(|&reader| graph.add(writer, reader, Why::Seen(key)));
+                version.readers.iter().for_each(|&reader| graph.add(writer, reader, Dependency::Seen(key)));
             }
             None if *value == Value::Nil => {}
             // A test may have set its registers to 0 before it began.
@@ -82,9 +82,9 @@ pub(super) fn infer<'t>(
         for &reader in readers {
             if is_written {
                 // A transaction that reads and writes a key overwrites exactly the version that it read.
-                replaced_by.iter().for_each(|&next| graph.add(reader, next, Why::Missed(key)));
+                replaced_by.iter().for_each(|&next| graph.add(reader, next, Dependency::Missed(key)));
             } else if let Some(written) = written.get(key) {
-                graph.add_group(reader, written, Why::Missed(key));
+                graph.add_group(reader, written, Dependency::Missed(key));
             }
         }
     }

@@ -8,7 +8,7 @@ use super::{
     Level,
     cycle::{self, Cycle},
     facts::Facts,
-    graph::{Graph, Why},
+    graph::{Dependency, Graph},
 };
 
 /// The most clock entries to hold, of four bytes each.
@@ -123,7 +123,7 @@ pub(super) fn infer<'t>(facts: &Facts<'t>, graph: &mut Graph<'t>) -> Option<Cycl
             return None;
         }
         let clocks = Clocks::new(graph, &chains);
-        let mut found: Vec<(u32, u32, Why<'t>)> = Vec::new();
+        let mut found: Vec<(u32, u32, Dependency<'t>)> = Vec::new();
         for (id, done) in facts.effects.iter().enumerate() {
             let Some(done) = done else { continue };
             let clock = clocks.at(id);
@@ -141,13 +141,13 @@ pub(super) fn infer<'t>(facts: &Facts<'t>, graph: &mut Graph<'t>) -> Option<Cycl
                 let name = facts.keys[key as usize];
                 let earlier =
                     before(key).filter(|&other| other != writer && !clocks.is_before(&chains, other, writer));
-                found.extend(earlier.map(|other| (other, writer, Why::Followed(name))));
+                found.extend(earlier.map(|other| (other, writer, Dependency::Followed(name))));
             }
             for &key in &done.writes {
                 let name = facts.keys[key as usize];
                 let missed = before(key).filter_map(|writer| readers.get(&(key, writer))).flatten();
                 let missed = missed.filter(|&&reader| reader != id && !clocks.is_before(&chains, reader, id));
-                found.extend(missed.map(|&reader| (reader, id, Why::Preceded(name))));
+                found.extend(missed.map(|&reader| (reader, id, Dependency::Preceded(name))));
             }
         }
         if found.is_empty() {

@@ -8,17 +8,17 @@ use std::{
 /// Bytes per fingerprint, with the free slots of the hash table.
 const BYTES_EACH: usize = 40;
 
-pub(super) struct Memory {
-    seen: HashSet<u128, BuildHasherDefault<AsIs>>,
+pub(super) struct Visited {
+    seen: HashSet<u128, BuildHasherDefault<IdentityHasher>>,
     most: usize,
 }
 
-impl Memory {
+impl Visited {
     pub fn new(bytes_max: usize) -> Self {
         Self { seen: HashSet::default(), most: (bytes_max / BYTES_EACH).max(1) }
     }
 
-    /// Returns whether the situation is new. A full memory is cleared: the search may then repeat work, but its verdict
+    /// Returns whether the situation is new. A full set is cleared: the search may then repeat work, but its verdict
     /// stays the same.
     pub fn insert(&mut self, situation: u128) -> bool {
         if self.seen.len() >= self.most {
@@ -30,9 +30,9 @@ impl Memory {
 
 /// Fingerprints are hashes already.
 #[derive(Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _bytes: &[u8]) {
         unreachable!("only fingerprints are hashed here");
     }

@@ -42,7 +42,7 @@ use std::{
 };
 
 pub use self::certificate::verify;
-use self::search::{End, Role, Search};
+use self::search::{Role, Search, SearchResult};
 use super::{Stats, Verdict};
 use crate::model::Model;
 
@@ -155,12 +155,12 @@ where
     for (part, end) in ends {
         let ids = &parts[part];
         match end {
-            End::Linearizable(order) => {
+            SearchResult::Linearizable(order) => {
                 orders.push(order.iter().map(|&n| ids[n as usize] as usize).collect())
             }
-            End::Paused => unreachable!("a search that paused was begun again"),
-            End::GaveUp(why) => gave_up = gave_up.or(Some(why)),
-            End::Stuck(stuck) => {
+            SearchResult::Paused => unreachable!("a search that paused was begun again"),
+            SearchResult::GaveUp(why) => gave_up = gave_up.or(Some(why)),
+            SearchResult::Stuck(stuck) => {
                 let illegal = shrink::illegal(model, calls, ids, stuck, &shared);
                 let verdict = Verdict::Illegal(explain::violation(model, calls, &illegal));
                 return Findings { verdict, orders: Vec::new(), illegal: Some(illegal) };
@@ -218,7 +218,7 @@ fn in_rounds<M>(
     calls: &[Call<M::Op, M::Ret>],
     parts: &[Vec<u32>],
     shared: &Shared<'_>,
-) -> Vec<(usize, End)>
+) -> Vec<(usize, SearchResult)>
 where
     M: Model + Sync,
     M::Op: Sync,
@@ -232,7 +232,7 @@ where
         let round = Round { parts, open: &open, next: &next, states: (open.len() > 1).then_some(states) };
         let useful = if states == STATES_FIRST { calls.len().div_ceil(CALLS_EACH) } else { open.len() };
         let threads = shared.options.threads.min(useful).clamp(1, open.len());
-        let mut found: Vec<(usize, End)> = if threads == 1 {
+        let mut found: Vec<(usize, SearchResult)> = if threads == 1 {
             work(model, calls, &round, shared)
         } else {
             std::thread::scope(|scope| {
@@ -243,9 +243,9 @@ where
             })
         };
         found.sort_unstable_by_key(|&(part, _)| part);
-        let is_illegal = found.iter().any(|(_, end)| matches!(end, End::Stuck(_)));
+        let is_illegal = found.iter().any(|(_, end)| matches!(end, SearchResult::Stuck(_)));
         let (paused, ended): (Vec<_>, Vec<_>) =
-            found.into_iter().partition(|(_, end)| matches!(end, End::Paused));
+            found.into_iter().partition(|(_, end)| matches!(end, SearchResult::Paused));
         ends.extend(ended);
         if is_illegal {
             break;
@@ -272,7 +272,7 @@ fn work<M: Model>(
     calls: &[Call<M::Op, M::Ret>],
     round: &Round<'_>,
     shared: &Shared<'_>,
-) -> Vec<(usize, End)> {
+) -> Vec<(usize, SearchResult)> {
     let mut ends = Vec::new();
     while let Some(&part) = round.open.get(round.next.fetch_add(1, Ordering::Relaxed)) {
         if part > shared.worst.load(Ordering::Relaxed) {
@@ -281,11 +281,11 @@ fn work<M: Model>(
         let ids = &round.parts[part];
         let mut search = Search::new(model, calls, ids, |_| Role::Recorded, shared.memory_max, 0);
         let end = search.run(&mut Budget::new(shared, part, round.states));
-        if matches!(end, End::Stuck(_)) {
+        if matches!(end, SearchResult::Stuck(_)) {
             shared.worst.fetch_min(part, Ordering::Relaxed);
         }
         if let Some(progress) = shared.options.progress
-            && !matches!(end, End::Paused)
+            && !matches!(end, SearchResult::Paused)
         {
             progress.parts_done.fetch_add(1, Ordering::Relaxed);
         }
@@ -314,10 +314,10 @@ impl<'s> Budget<'s> {
     }
 
     /// Counts a state. An error: the budget is used up.
-    fn spend(&mut self) -> Result<(), End> {
+    fn spend(&mut self) -> Result<(), SearchResult> {
         if let Some(own) = &mut self.own {
             if *own == 0 {
-                return Err(End::Paused);
+                return Err(SearchResult::Paused);
             }
             *own -= 1;
         }
@@ -325,7 +325,7 @@ impl<'s> Budget<'s> {
             self.left -= 1;
             return Ok(());
         }
-        self.settle().map_err(End::GaveUp)
+        self.settle().map_err(SearchResult::GaveUp)
     }
 
     #[cold]

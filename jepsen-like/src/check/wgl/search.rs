@@ -7,7 +7,7 @@
 use super::{
     Budget, Call,
     list::{Event, Events, HEAD},
-    memory::Memory,
+    memory::Visited,
 };
 use crate::{check::fingerprint, model::Model};
 
@@ -25,7 +25,7 @@ pub(super) enum Role {
     Left,
 }
 
-pub(super) enum End {
+pub(super) enum SearchResult {
     /// An order that explains the part.
     Linearizable(Vec<u32>),
     /// No order explains the answer of this operation. All answers before it can be explained.
@@ -70,7 +70,7 @@ pub(super) struct Search<'a, M: Model> {
     twins: Vec<Option<u32>>,
     done: Vec<bool>,
     done_fingerprint: u128,
-    memory: Memory,
+    memory: Visited,
     steps: Vec<Step<M::State>>,
     furthest: u32,
     /// The longest order for each answer that stopped one, latest answers first, up to a limit.
@@ -144,7 +144,7 @@ impl<'a, M: Model> Search<'a, M> {
             twins,
             done: vec![false; ids.len()],
             done_fingerprint: 0,
-            memory: Memory::new(memory_max),
+            memory: Visited::new(memory_max),
             steps: Vec::new(),
             furthest: HEAD,
             partials: Vec::new(),
@@ -152,7 +152,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    pub fn run(&mut self, budget: &mut Budget<'_>) -> End {
+    pub fn run(&mut self, budget: &mut Budget<'_>) -> SearchResult {
         let mut state = self.model.init();
         let mut place = self.read_on(self.events.next(HEAD), &state);
         while self.answers_left > 0 {
@@ -184,11 +184,11 @@ impl<'a, M: Model> Search<'a, M> {
                     let Some(Event::Answer(n)) = self.events.at(self.furthest) else {
                         unreachable!("a search that ends without an order was stopped by an answer");
                     };
-                    return End::Stuck(n);
+                    return SearchResult::Stuck(n);
                 }
             }
         }
-        End::Linearizable(self.order())
+        SearchResult::Linearizable(self.order())
     }
 
     fn order(&self) -> Vec<u32> {

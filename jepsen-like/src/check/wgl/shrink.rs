@@ -6,7 +6,7 @@
 
 use super::{
     Budget, Call, Illegal, Shared,
-    search::{End, Role, Search},
+    search::{Role, Search, SearchResult},
 };
 use crate::model::Model;
 
@@ -17,7 +17,7 @@ const STATES_SHOWN: u64 = 2_000_000;
 const STATES_ALL: u64 = 20_000_000;
 const PARTIALS_MAX: usize = 6;
 
-struct Part<'a, M: Model> {
+struct Shrinker<'a, M: Model> {
     model: &'a M,
     calls: &'a [Call<M::Op, M::Ret>],
     ids: &'a [u32],
@@ -39,10 +39,10 @@ pub(super) fn illegal<M: Model>(
     if !shared.options.explain {
         return illegal;
     }
-    let mut part = Part { model, calls, ids, shared, spent: 0 };
-    let stuck = if model.grows() { part.first_impossible(stuck) } else { stuck };
+    let mut shrinker = Shrinker { model, calls, ids, shared, spent: 0 };
+    let stuck = if model.grows() { shrinker.first_impossible(stuck) } else { stuck };
     illegal.impossible = id(stuck);
-    let roles = part.until(stuck);
+    let roles = shrinker.until(stuck);
     let mut search = Search::new(model, calls, ids, |n| roles[n as usize], shared.memory_max, PARTIALS_MAX);
     // Only the partial orders matter, not the result.
     search.run(&mut Budget::new(shared, 0, Some(STATES_SHOWN)));
@@ -50,11 +50,11 @@ pub(super) fn illegal<M: Model>(
         (partial.order.iter().map(|&n| id(n)).collect(), id(partial.stuck))
     };
     illegal.partials = search.partials.iter().map(partial).collect();
-    illegal.smallest = part.smallest(roles, stuck).into_iter().map(id).collect();
+    illegal.smallest = shrinker.smallest(roles, stuck).into_iter().map(id).collect();
     illegal
 }
 
-impl<M: Model> Part<'_, M> {
+impl<M: Model> Shrinker<'_, M> {
     /// In a model that [`Model::grows`], a search backtracks as soon as a later answer becomes impossible. So the
     /// answer that stopped it is not always the first impossible one, which is found here: the first one up to which
     /// the history is illegal.
@@ -144,6 +144,6 @@ impl<M: Model> Part<'_, M> {
         let mut budget = Budget::new(self.shared, 0, Some(states));
         let end = search.run(&mut budget);
         self.spent += states - budget.own.unwrap_or_default();
-        matches!(end, End::Stuck(_))
+        matches!(end, SearchResult::Stuck(_))
     }
 }

@@ -31,7 +31,7 @@ use futures_util::{TryStreamExt as _, stream::FuturesUnordered};
 use self::generate::{Area, Workload};
 use self::report::{Findings, Summary};
 use self::round::Rounds;
-use self::shrink::Found;
+use self::shrink::MismatchAt;
 use self::step::Step;
 use crate::etcd::{Release, Target, TlsArgs, temp_folder};
 use crate::exit_code;
@@ -154,7 +154,7 @@ async fn describe(
     args: &DiffArgs,
     rounds: &mut Rounds,
     seed: u64,
-    (at, mismatch): Found,
+    (at, mismatch): MismatchAt,
     steps: &[Step],
 ) -> Result<String, String> {
     if !rounds.are_repeatable() || args.shrink == 0 {

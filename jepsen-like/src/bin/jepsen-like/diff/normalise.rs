@@ -226,7 +226,7 @@ fn sort_txn_ranges(request: Option<&DynamicMessage>, message: &mut DynamicMessag
     let Some(Value::List(responses)) = field_mut(message, "responses") else { return };
     for (op, response) in ops.iter().zip(responses) {
         let (Some(op), Some(response)) = (op.as_message(), response.as_message_mut()) else { continue };
-        for (asked, answered, settle) in [
+        for (asked, answered, sort_ranges) in [
             (
                 "request_range",
                 "response_range",
@@ -235,7 +235,7 @@ fn sort_txn_ranges(request: Option<&DynamicMessage>, message: &mut DynamicMessag
             ("request_txn", "response_txn", sort_txn_ranges),
         ] {
             let Some(inner) = field_mut(response, answered).and_then(Value::as_message_mut) else { continue };
-            settle(op.get_field_by_name(asked).as_deref().and_then(Value::as_message), inner);
+            sort_ranges(op.get_field_by_name(asked).as_deref().and_then(Value::as_message), inner);
         }
     }
 }

@@ -10,7 +10,7 @@ use super::normalise::Normaliser;
 use super::pair::ServerPair;
 use super::report::StepResult;
 use super::schema::Schema;
-use super::shrink::Found;
+use super::shrink::MismatchAt;
 use super::step::Step;
 use crate::etcd::{Release, Server, Target};
 use crate::util::at_path;
@@ -46,7 +46,7 @@ impl Rounds {
         &mut self,
         steps: &[Step],
         mut on_step: impl FnMut(&ServerPair<'_>, &Step, &StepResult),
-    ) -> Result<Option<Found>, String> {
+    ) -> Result<Option<MismatchAt>, String> {
         let is_repeatable = self.are_repeatable();
         self.count += 1;
         let folder = self.folder.join(self.count.to_string());

@@ -15,7 +15,7 @@ use super::step::{Action, Step};
 const SIMPLIFIED_MAX: usize = 12;
 
 /// The index of the step that differs, and the mismatch.
-pub type Found = (usize, Box<Mismatch>);
+pub type MismatchAt = (usize, Box<Mismatch>);
 
 pub struct Shrunk {
     pub steps: Vec<Step>,
@@ -29,7 +29,7 @@ pub async fn shrink<E>(
     mut steps: Vec<Step>,
     mismatch: Box<Mismatch>,
     budget: Duration,
-    mut attempt: impl AsyncFnMut(&[Step]) -> Result<Option<Found>, E>,
+    mut attempt: impl AsyncFnMut(&[Step]) -> Result<Option<MismatchAt>, E>,
 ) -> Result<Shrunk, E> {
     let kind = mismatch.fingerprint();
     let begin = Instant::now();

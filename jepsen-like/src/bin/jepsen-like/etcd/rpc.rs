@@ -83,14 +83,14 @@ impl Connection {
         let connection = self.clone();
         // A server may hold back even its headers until it has a message.
         let task = tokio::spawn(async move {
-            let end = connection.converse(path, &metadata, outgoing, &incoming).await;
+            let end = connection.run_stream(path, &metadata, outgoing, &incoming).await;
             // The receiver may be gone already.
             let _ = incoming.send(Received::End(end.err()));
         });
         CallStream { requests: Some(requests), received, task }
     }
 
-    async fn converse(
+    async fn run_stream(
         &self,
         path: &'static str,
         metadata: &Metadata,

@@ -17,7 +17,7 @@ use crate::util::at_path;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STARTS_MAX: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(20);
+const READY_POLL: Duration = Duration::from_millis(20);
 
 /// Advertised addresses, the same for all servers since member IDs derive from the peer address. They are never dialled.
 pub const PEER_ADDRESS: &str = "127.0.0.1:2380";
@@ -174,7 +174,7 @@ impl Server {
             if begin.elapsed() > START_TIMEOUT {
                 return Err(format!("{} does not serve:\n{}", program.display(), log_tail(&log)));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(READY_POLL).await;
         }
     }
 

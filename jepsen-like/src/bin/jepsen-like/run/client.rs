@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// A random pause, which bounds the load.
-    pub async fn think(&mut self) {
+    pub async fn pause(&mut self) {
         let pause = self.context.pause.as_micros() as u64;
         let pause = Duration::from_micros(self.rng.below(2 * pause));
         tokio::time::sleep(pause).await;
@@ -95,7 +95,7 @@ impl Client {
 
     /// Pauses, then sends the request. Returns a successful response.
     pub async fn ask(&mut self, request: Request) -> Option<Response> {
-        self.think().await;
+        self.pause().await;
         match self.send(request).await? {
             Outcome::Ok(response) => Some(response),
             Outcome::Failed(_) | Outcome::Unknown(_) => None,

@@ -304,14 +304,14 @@ impl Cluster {
         Ok((0..self.len()).map(|member| self.data(member)).collect())
     }
 
-    /// Polls `is_so` until it holds. Returns false after `timeout`.
+    /// Polls `condition` until it holds. Returns false after `timeout`.
     pub async fn until(
         &mut self,
         timeout: Duration,
-        mut is_so: impl AsyncFnMut(&mut Cluster) -> bool,
+        mut condition: impl AsyncFnMut(&mut Cluster) -> bool,
     ) -> bool {
         let start = Instant::now();
-        while !is_so(self).await {
+        while !condition(self).await {
             if start.elapsed() > timeout {
                 return false;
             }

@@ -67,7 +67,7 @@ async fn all_watchers_catch_up(
 ) -> Result<(), String> {
     let mut client = Client::pinned(context, READER, 0);
     let prefixes: BTreeSet<String> =
-        observations.watches.each(|heard| heard.prefix.clone()).into_iter().collect();
+        observations.watches.each(|watcher| watcher.prefix.clone()).into_iter().collect();
     for prefix in prefixes {
         let put = Request::put(format!("{prefix}end"), "");
         let mut revision = 0;
@@ -80,8 +80,8 @@ async fn all_watchers_catch_up(
         })
         .await?;
         until(async || {
-            let late = observations.watches.each(|heard| {
-                (heard.prefix == prefix && !heard.has_reached(revision)).then(|| heard.name.clone())
+            let late = observations.watches.each(|watcher| {
+                (watcher.prefix == prefix && !watcher.has_reached(revision)).then(|| watcher.name.clone())
             });
             match late.into_iter().flatten().next() {
                 Some(name) => Err(format!("{name} does not receive revision {revision}")),

@@ -32,8 +32,8 @@ pub enum Link {
 }
 
 /// The retransmission timeout of TCP, which doubles for the next attempt.
-const SENT_AGAIN: Duration = Duration::from_millis(200);
-const PIECE: usize = 64 << 10;
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
@@ -122,7 +122,7 @@ impl Links {
                     table: table.clone(),
                     rng: Rng::new(rng.below(u64::MAX)),
                 });
-                tokio::spawn(carry(caller, target, directions));
+                tokio::spawn(forward(caller, target, directions));
             }
         });
         Ok(Proxy { port, target })
@@ -138,7 +138,7 @@ struct Direction {
 }
 
 /// Forwards bytes until either side closes or the link is cut.
-async fn carry(mut caller: TcpStream, target: u16, [there, back]: [Direction; 2]) {
+async fn forward(mut caller: TcpStream, target: u16, [there, back]: [Direction; 2]) {
     if there.is_cut() || back.is_cut() {
         return;
     }
@@ -164,10 +164,10 @@ impl Direction {
     }
 
     async fn pump(mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) {
-        let mut piece = vec![0; PIECE];
+        let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let read = tokio::select! {
-                read = from.read(&mut piece) => read,
+                read = from.read(&mut chunk) => read,
                 changed = self.table.changed() => {
                     if changed.is_err() || self.is_cut() {
                         return;
@@ -176,7 +176,7 @@ impl Direction {
                 }
             };
             let Ok(read @ 1..) = read else { return };
-            if !self.passes().await || to.write_all(&piece[..read]).await.is_err() {
+            if !self.passes().await || to.write_all(&chunk[..read]).await.is_err() {
                 return;
             }
         }
@@ -191,7 +191,7 @@ impl Direction {
                 Link::Cut => return false,
                 Link::Slow(span) => Some(span),
                 Link::Lossy(percent) if self.rng.percent(percent) => {
-                    Some(SENT_AGAIN * if self.rng.percent(percent) { 3 } else { 1 })
+                    Some(RETRANSMISSION_TIMEOUT * if self.rng.percent(percent) { 3 } else { 1 })
                 }
                 Link::Lossy(_) => return true,
                 Link::Stalled => None,
@@ -265,21 +265,21 @@ mod tests {
         proxy.forward_to(echo().await);
         let (one, two) = (Endpoint::Member(0), Endpoint::Member(1));
         let mut socket = TcpStream::connect(("127.0.0.1", proxy.port)).await.unwrap();
-        let mut heard = [0; 2];
+        let mut echoed = [0; 2];
         socket.write_all(b"hi").await.unwrap();
-        socket.read_exact(&mut heard).await.unwrap();
+        socket.read_exact(&mut echoed).await.unwrap();
 
         links.change(table(two, one, Link::Stalled));
         socket.write_all(b"ho").await.unwrap();
-        let waited = tokio::time::timeout(Duration::from_millis(100), socket.read_exact(&mut heard)).await;
+        let waited = tokio::time::timeout(Duration::from_millis(100), socket.read_exact(&mut echoed)).await;
         assert!(waited.is_err(), "the answer is held");
         links.change(table(one, Endpoint::Clients, Link::Cut));
-        socket.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"ho", "and nothing is lost; other links are others' business");
+        socket.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(&echoed, b"ho", "and nothing is lost; other links are others' business");
 
         links.change(table(one, two, Link::Cut));
-        assert!(matches!(socket.read(&mut heard).await, Ok(0) | Err(_)));
+        assert!(matches!(socket.read(&mut echoed).await, Ok(0) | Err(_)));
         let mut again = TcpStream::connect(("127.0.0.1", proxy.port)).await.unwrap();
-        assert!(matches!(again.read(&mut heard).await, Ok(0) | Err(_)));
+        assert!(matches!(again.read(&mut echoed).await, Ok(0) | Err(_)));
     }
 }

@@ -220,9 +220,9 @@ async fn run_cluster(args: &RunArgs) -> Result<ExitCode, String> {
 
     for member in 0..args.members {
         let name = format!("the watcher of all keys at {}", injector.cluster.name(member));
-        let heard = observations.watches.add(Watcher::new(name, EVERYTHING, 1, member == 0));
-        let watcher = Client::pinned(&context, ADMIN, member);
-        observations.keep(tokio::spawn(workload::follow(watcher, heard, observations.clone(), false)));
+        let watcher = observations.watches.add(Watcher::new(name, EVERYTHING, 1, member == 0));
+        let own_client = Client::pinned(&context, ADMIN, member);
+        observations.keep(tokio::spawn(workload::follow(own_client, watcher, observations.clone(), false)));
     }
     let tasks = workload::begin(&context, workloads, seed, &observations);
     let mut broken = inject_faults(&mut injector, args.time, seed, &kinds).await.err();

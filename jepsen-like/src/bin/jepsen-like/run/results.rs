@@ -76,16 +76,16 @@ pub fn report(
     let sets = observations.sets.all();
     if !sets.is_empty() {
         std::fs::create_dir_all(folder.join("sets")).map_err(|error| error.to_string())?;
-        let mut judged = Vec::new();
+        let mut checked = Vec::new();
         for set in &sets {
             let text = set.history.text();
             write(&format!("sets/{}.edn", set.number), text.as_bytes())?;
-            judged.push(jepsen("sets", &text, Subject::Set)?);
+            checked.push(jepsen("sets", &text, Subject::Set)?);
         }
         // The worst verdict stands for all sets.
-        let worst = judged.iter().position(|one| one.verdict.violation().is_some());
-        let worst = worst.or_else(|| judged.iter().position(|one| !one.verdict.is_ok())).unwrap_or(0);
-        let mut worst = judged.swap_remove(worst);
+        let worst = checked.iter().position(|one| one.verdict.violation().is_some());
+        let worst = worst.or_else(|| checked.iter().position(|one| !one.verdict.is_ok())).unwrap_or(0);
+        let mut worst = checked.swap_remove(worst);
         worst.facts = format!("{} sets", sets.len());
         all.push(worst);
     }
@@ -153,23 +153,23 @@ fn linear(history: &History) -> Checked {
 fn jepsen(rule: &'static str, text: &str, subject: Subject) -> Result<Checked, String> {
     let recording = jepsen::read(text).map_err(|error| error.to_string())?;
     let options = wgl::Options { timeout: Some(SEARCH_MAX), ..wgl::Options::default() };
-    let judged = subject::check(&recording, subject, &options).map_err(|error| error.to_string())?;
+    let checked = subject::check(&recording, subject, &options).map_err(|error| error.to_string())?;
     let facts = format!("{} operations", recording.ops.len());
-    Ok(Checked { rule, facts, verdict: judged.verdict, chart: judged.chart })
+    Ok(Checked { rule, facts, verdict: checked.verdict, chart: checked.chart })
 }
 
 /// The rules for watches, leases, locks and members.
 fn rules(history: &History, observations: &Observations, broken: Option<&str>) -> Vec<Checked> {
-    let mut turns = format!("{} locks granted by the service", observations.turns.count());
+    let mut lock_facts = format!("{} locks granted by the service", observations.grants.count());
     let mut disagree = None;
     match observations.watches.made() {
         Ok(made) => {
             observations.note("watches", observations.watches.check(&made, history));
-            match observations.turns.check(&made) {
+            match observations.grants.check(&made) {
                 Ok(upto) if made.last_key_value().is_some_and(|(last, _)| upto < *last) => {
-                    turns.push_str(&format!(", checked up to revision {upto}; the next one is unknown"));
+                    lock_facts.push_str(&format!(", checked up to revision {upto}; the next one is unknown"));
                 }
-                judged => observations.note("locks", judged.map(drop)),
+                checked => observations.note("locks", checked.map(drop)),
             }
         }
         Err(wrong) => {
@@ -184,7 +184,7 @@ fn rules(history: &History, observations: &Observations, broken: Option<&str>) -
     let rules = [
         ("watches", format!("{watchers} watchers, {events} events")),
         ("leases", format!("{promised} granted, {ended} seen to expire")),
-        ("locks", turns),
+        ("locks", lock_facts),
         ("members", "each answers, and all hold the same data".to_owned()),
     ];
     let checked = |(rule, facts): (&'static str, String)| {

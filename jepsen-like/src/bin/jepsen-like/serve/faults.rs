@@ -177,8 +177,8 @@ impl Faults {
         let key = self.stable(key);
         let seen = self.seen.entry((method.to_owned(), key.clone())).or_default();
         *seen += 1;
-        let course = [method.as_bytes(), b"\0", key.as_bytes(), b"\0", &seen.to_le_bytes()].concat();
-        Rng::new(self.seed ^ hash(&course))
+        let sequence = [method.as_bytes(), b"\0", key.as_bytes(), b"\0", &seen.to_le_bytes()].concat();
+        Rng::new(self.seed ^ hash(&sequence))
     }
 
     /// The key, with a name for a lease's ID at its end: clients of locks make such keys, and IDs differ in each run.
@@ -239,28 +239,28 @@ mod tests {
         Request::Write(Write { edits: vec![Edit { span, put }], ..Write::default() })
     }
 
-    fn course(faults: &mut Faults, key: &str, count: usize) -> Vec<Option<Action>> {
+    fn sequence(faults: &mut Faults, key: &str, count: usize) -> Vec<Option<Action>> {
         (0..count).map(|_| faults.for_call(1, "put", &put(key))).collect()
     }
 
     #[test]
     fn a_key_meets_the_same_faults_whatever_happens_to_others() {
-        let alone = course(&mut Faults::new(7, ALL.to_vec()), "a", 200);
+        let alone = sequence(&mut Faults::new(7, ALL.to_vec()), "a", 200);
         let mut faults = Faults::new(7, ALL.to_vec());
         let mut among_others = Vec::new();
         for n in 0..200 {
             faults.for_call(2, "put", &put(&format!("b{}", n % 3)));
-            among_others.extend(course(&mut faults, "a", 1));
+            among_others.extend(sequence(&mut faults, "a", 1));
         }
         assert_eq!(alone, among_others);
         assert!(alone.iter().flatten().count() > 10, "{alone:?}");
-        assert_ne!(alone, course(&mut Faults::new(8, ALL.to_vec()), "a", 200));
+        assert_ne!(alone, sequence(&mut Faults::new(8, ALL.to_vec()), "a", 200));
     }
 
     #[test]
     fn a_fault_that_is_turned_off_leaves_the_others() {
-        let all = course(&mut Faults::new(7, ALL.to_vec()), "a", 200);
-        let without = course(&mut Faults::new(7, vec![Fault::LostAnswer]), "a", 200);
+        let all = sequence(&mut Faults::new(7, ALL.to_vec()), "a", 200);
+        let without = sequence(&mut Faults::new(7, vec![Fault::LostAnswer]), "a", 200);
         let lost = |action: Option<Action>| action.filter(|one| matches!(one, Action::LoseAnswer { .. }));
         assert_eq!(all.into_iter().map(lost).collect::<Vec<_>>(), without);
     }

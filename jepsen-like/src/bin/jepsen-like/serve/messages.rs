@@ -7,12 +7,12 @@ use detcd_proto::{
     mvccpb, v3electionpb as election, v3lockpb as lock,
 };
 
-use super::record::{Answer, Change, Edit, Found, Put, Request, Span, Write, shown};
+use super::record::{Answer, Change, Edit, Pair, Put, Request, Span, Write, shown};
 use crate::etcd::path;
 
 /// A unary request whose meaning the judge knows, or at least its name.
 #[derive(Clone, Debug)]
-pub enum Asked {
+pub enum KnownRequest {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
     Delete(pb::DeleteRangeRequest),
@@ -27,33 +27,36 @@ pub enum Asked {
     Other(String),
 }
 
-impl Asked {
+impl KnownRequest {
     /// Reads a request. Returns `None` if the method is unknown or the message invalid.
-    pub fn decode(method: &str, bytes: Bytes) -> Option<Asked> {
-        fn read<M: Message + Default>(bytes: Bytes, asked: impl Fn(M) -> Asked) -> Option<Asked> {
+    pub fn decode(method: &str, bytes: Bytes) -> Option<KnownRequest> {
+        fn read<M: Message + Default>(
+            bytes: Bytes,
+            asked: impl Fn(M) -> KnownRequest,
+        ) -> Option<KnownRequest> {
             M::decode(bytes).ok().map(asked)
         }
-        fn other<M: Message + Default>(bytes: Bytes, text: impl Fn(M) -> String) -> Option<Asked> {
-            M::decode(bytes).ok().map(|message| Asked::Other(text(message)))
+        fn other<M: Message + Default>(bytes: Bytes, text: impl Fn(M) -> String) -> Option<KnownRequest> {
+            M::decode(bytes).ok().map(|message| KnownRequest::Other(text(message)))
         }
         match method {
-            path::RANGE | path::RANGE_STREAM => read(bytes, Asked::Range),
-            path::PUT => read(bytes, Asked::Put),
-            path::DELETE_RANGE => read(bytes, Asked::Delete),
-            path::TXN => read(bytes, Asked::Txn),
+            path::RANGE | path::RANGE_STREAM => read(bytes, KnownRequest::Range),
+            path::PUT => read(bytes, KnownRequest::Put),
+            path::DELETE_RANGE => read(bytes, KnownRequest::Delete),
+            path::TXN => read(bytes, KnownRequest::Txn),
             path::COMPACT => {
                 other(bytes, |asked: pb::CompactionRequest| format!("compact {}", asked.revision))
             }
-            path::LEASE_GRANT => read(bytes, Asked::Grant),
-            path::LEASE_REVOKE => read(bytes, Asked::Revoke),
+            path::LEASE_GRANT => read(bytes, KnownRequest::Grant),
+            path::LEASE_REVOKE => read(bytes, KnownRequest::Revoke),
             path::LEASE_TIME_TO_LIVE => other(bytes, |asked: pb::LeaseTimeToLiveRequest| {
                 format!("time to live of lease {:x}", asked.id)
             }),
             path::LEASE_LEASES => other(bytes, |_: pb::LeaseLeasesRequest| "list leases".to_owned()),
-            path::LOCK => read(bytes, Asked::Lock),
-            path::UNLOCK => read(bytes, Asked::Unlock),
-            path::CAMPAIGN => read(bytes, Asked::Campaign),
-            path::RESIGN => read(bytes, Asked::Resign),
+            path::LOCK => read(bytes, KnownRequest::Lock),
+            path::UNLOCK => read(bytes, KnownRequest::Unlock),
+            path::CAMPAIGN => read(bytes, KnownRequest::Campaign),
+            path::RESIGN => read(bytes, KnownRequest::Resign),
             path::PROCLAIM => {
                 other(bytes, |asked: election::ProclaimRequest| format!("proclaim {}", shown(&asked.value)))
             }
@@ -84,53 +87,55 @@ impl Asked {
 
     pub fn request(&self) -> Request {
         match self {
-            Asked::Range(range) => Request::Read {
+            KnownRequest::Range(range) => Request::Read {
                 span: span(&range.key, &range.range_end),
                 is_complete: is_complete(range),
                 created_max: range.max_create_revision,
             },
-            Asked::Put(put) => Request::Write(Write { edits: vec![put_edit(put)], ..Write::default() }),
-            Asked::Delete(delete) => {
+            KnownRequest::Put(put) => {
+                Request::Write(Write { edits: vec![put_edit(put)], ..Write::default() })
+            }
+            KnownRequest::Delete(delete) => {
                 Request::Write(Write { edits: vec![delete_edit(delete)], ..Write::default() })
             }
-            Asked::Txn(txn) => {
+            KnownRequest::Txn(txn) => {
                 let mut write = Write::default();
                 add_txn(txn, &mut write);
                 Request::Write(write)
             }
-            Asked::Grant(grant) => Request::Grant { ttl: grant.ttl },
-            Asked::Revoke(revoke) => Request::Revoke { lease: revoke.id },
-            Asked::Lock(lock) => Request::Acquire { name: lock.name.clone(), lease: lock.lease },
-            Asked::Campaign(campaign) => {
+            KnownRequest::Grant(grant) => Request::Grant { ttl: grant.ttl },
+            KnownRequest::Revoke(revoke) => Request::Revoke { lease: revoke.id },
+            KnownRequest::Lock(lock) => Request::Acquire { name: lock.name.clone(), lease: lock.lease },
+            KnownRequest::Campaign(campaign) => {
                 Request::Acquire { name: campaign.name.clone(), lease: campaign.lease }
             }
-            Asked::Unlock(unlock) => Request::Release { key: unlock.key.clone() },
-            Asked::Resign(resign) => Request::Release {
+            KnownRequest::Unlock(unlock) => Request::Release { key: unlock.key.clone() },
+            KnownRequest::Resign(resign) => Request::Release {
                 key: resign.leader.as_ref().map(|leader| leader.key.clone()).unwrap_or_default(),
             },
-            Asked::Other(_) => Request::Other,
+            KnownRequest::Other(_) => Request::Other,
         }
     }
 
     /// The request in words.
     pub fn text(&self) -> String {
         match self {
-            Asked::Range(range) => format!("get {}", span_text(&range.key, &range.range_end)),
-            Asked::Put(put) => put_text(put),
-            Asked::Delete(delete) => format!("delete {}", span_text(&delete.key, &delete.range_end)),
-            Asked::Txn(txn) => txn_text(txn),
-            Asked::Grant(grant) => format!("grant a lease of {} s", grant.ttl),
-            Asked::Revoke(revoke) => format!("revoke lease {:x}", revoke.id),
-            Asked::Lock(lock) => format!("lock {} with lease {:x}", shown(&lock.name), lock.lease),
-            Asked::Unlock(unlock) => format!("unlock {}", shown(&unlock.key)),
-            Asked::Campaign(campaign) => {
+            KnownRequest::Range(range) => format!("get {}", span_text(&range.key, &range.range_end)),
+            KnownRequest::Put(put) => put_text(put),
+            KnownRequest::Delete(delete) => format!("delete {}", span_text(&delete.key, &delete.range_end)),
+            KnownRequest::Txn(txn) => txn_text(txn),
+            KnownRequest::Grant(grant) => format!("grant a lease of {} s", grant.ttl),
+            KnownRequest::Revoke(revoke) => format!("revoke lease {:x}", revoke.id),
+            KnownRequest::Lock(lock) => format!("lock {} with lease {:x}", shown(&lock.name), lock.lease),
+            KnownRequest::Unlock(unlock) => format!("unlock {}", shown(&unlock.key)),
+            KnownRequest::Campaign(campaign) => {
                 format!("campaign for {} with lease {:x}", shown(&campaign.name), campaign.lease)
             }
-            Asked::Resign(resign) => {
+            KnownRequest::Resign(resign) => {
                 let key = resign.leader.as_ref().map(|leader| shown(&leader.key));
                 format!("resign {}", key.unwrap_or_default())
             }
-            Asked::Other(text) => text.clone(),
+            KnownRequest::Other(text) => text.clone(),
         }
     }
 
@@ -142,41 +147,42 @@ impl Asked {
             ..Answer::default()
         };
         Some(match self {
-            Asked::Range(_) => {
+            KnownRequest::Range(_) => {
                 let answer = pb::RangeResponse::decode(bytes).ok()?;
                 Answer { found: found(&answer.kvs), ..plain(answer.header) }
             }
-            Asked::Put(put) => {
+            KnownRequest::Put(put) => {
                 let answer = pb::PutResponse::decode(bytes).ok()?;
                 Answer { changes: vec![put_change(put)], ..plain(answer.header) }
             }
-            Asked::Delete(delete) => {
+            KnownRequest::Delete(delete) => {
                 let answer = pb::DeleteRangeResponse::decode(bytes).ok()?;
                 Answer { changes: deleted(delete, &answer), ..plain(answer.header) }
             }
-            Asked::Txn(txn) => {
+            KnownRequest::Txn(txn) => {
                 let answer = pb::TxnResponse::decode(bytes).ok()?;
                 let mut all = Answer { succeeded: answer.succeeded, ..plain(answer.header) };
                 add_answers(txn, &answer, &mut all);
                 all
             }
-            Asked::Grant(_) => {
+            KnownRequest::Grant(_) => {
                 let answer = pb::LeaseGrantResponse::decode(bytes).ok()?;
                 Answer { lease: answer.id, ttl: answer.ttl, ..plain(answer.header) }
             }
-            Asked::Lock(_) => {
+            KnownRequest::Lock(_) => {
                 let answer = lock::LockResponse::decode(bytes).ok()?;
                 Answer { key: answer.key, ..plain(answer.header) }
             }
-            Asked::Campaign(_) => {
+            KnownRequest::Campaign(_) => {
                 let answer = election::CampaignResponse::decode(bytes).ok()?;
                 let key = answer.leader.map(|leader| leader.key).unwrap_or_default();
                 Answer { key, ..plain(answer.header) }
             }
             // The header is the first field of every answer; the others are skipped.
-            Asked::Revoke(_) | Asked::Unlock(_) | Asked::Resign(_) | Asked::Other(_) => {
-                plain(pb::CompactionResponse::decode(bytes).ok()?.header)
-            }
+            KnownRequest::Revoke(_)
+            | KnownRequest::Unlock(_)
+            | KnownRequest::Resign(_)
+            | KnownRequest::Other(_) => plain(pb::CompactionResponse::decode(bytes).ok()?.header),
         })
     }
 }
@@ -216,8 +222,8 @@ fn deleted(delete: &pb::DeleteRangeRequest, answer: &pb::DeleteRangeResponse) ->
     answer.prev_kvs.iter().map(|kv| Change { key: kv.key.clone(), put: None }).collect()
 }
 
-fn found(kvs: &[mvccpb::KeyValue]) -> Vec<Found> {
-    kvs.iter().map(|kv| Found { key: kv.key.clone(), value: kv.value.clone() }).collect()
+fn found(kvs: &[mvccpb::KeyValue]) -> Vec<Pair> {
+    kvs.iter().map(|kv| Pair { key: kv.key.clone(), value: kv.value.clone() }).collect()
 }
 
 fn add_txn(txn: &pb::TxnRequest, write: &mut Write) {
@@ -329,7 +335,7 @@ mod tests {
             success: vec![op(RequestPut(put)), op(RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
-        let asked = Asked::decode(path::TXN, txn.encode_to_vec().into()).unwrap();
+        let asked = KnownRequest::decode(path::TXN, txn.encode_to_vec().into()).unwrap();
         let Request::Write(write) = asked.request() else { panic!("{asked:?}") };
         assert_eq!((write.is_guarded, write.absent, write.edits.len()), (true, vec![key.clone()], 2));
 
@@ -349,8 +355,8 @@ mod tests {
 
     #[test]
     fn every_known_method_decodes_an_empty_message_and_streams_are_unknown() {
-        assert!(Asked::decode(path::PUT, Bytes::new()).is_some());
-        assert!(Asked::decode(path::WATCH, Bytes::new()).is_none());
+        assert!(KnownRequest::decode(path::PUT, Bytes::new()).is_some());
+        assert!(KnownRequest::decode(path::WATCH, Bytes::new()).is_none());
         assert_eq!(span_text(&"a/".into(), &"a0".into()), "a/*");
         assert_eq!(span_text(&"a".into(), &"c".into()), "a up to c");
     }

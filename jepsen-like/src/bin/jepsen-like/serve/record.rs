@@ -99,7 +99,7 @@ pub enum Request {
 
 /// A key that a read returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct Pair {
     pub key: Bytes,
     pub value: Bytes,
 }
@@ -117,7 +117,7 @@ pub struct Answer {
     pub revision: i64,
     /// False if a transaction's comparisons failed.
     pub succeeded: bool,
-    pub found: Vec<Found>,
+    pub found: Vec<Pair>,
     pub changes: Vec<Change>,
     /// The granted lease and its TTL.
     pub lease: i64,
@@ -127,7 +127,7 @@ pub struct Answer {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Delivered {
     Answer,
     Error(String),
 }
@@ -142,14 +142,14 @@ pub struct Call {
     /// The member's answer, even if the application never got it.
     pub answer: Option<Answer>,
     /// `None` if the connection broke, or if the application gave up.
-    pub told: Option<(Time, Told)>,
+    pub told: Option<(Time, Delivered)>,
 }
 
 impl Call {
     /// The answer, if the application got it.
-    pub fn heard(&self) -> Option<(Time, &Answer)> {
+    pub fn received(&self) -> Option<(Time, &Answer)> {
         match (&self.told, &self.answer) {
-            (Some((at, Told::Answer)), Some(answer)) => Some((*at, answer)),
+            (Some((at, Delivered::Answer)), Some(answer)) => Some((*at, answer)),
             _ => None,
         }
     }
@@ -165,17 +165,17 @@ impl Call {
     /// The outcome in words.
     pub fn outcome(&self) -> String {
         match (&self.told, &self.answer) {
-            (Some((_, Told::Answer)), Some(answer)) if answer.succeeded => {
+            (Some((_, Delivered::Answer)), Some(answer)) if answer.succeeded => {
                 format!("ok, revision {}", answer.revision)
             }
-            (Some((_, Told::Answer)), Some(answer)) => {
+            (Some((_, Delivered::Answer)), Some(answer)) => {
                 format!("comparison failed, revision {}", answer.revision)
             }
-            (Some((_, Told::Answer)), None) => "ok".to_owned(),
-            (Some((_, Told::Error(error))), Some(answer)) if !answer.changes.is_empty() => {
+            (Some((_, Delivered::Answer)), None) => "ok".to_owned(),
+            (Some((_, Delivered::Error(error))), Some(answer)) if !answer.changes.is_empty() => {
                 format!("applied at revision {}, but the application was told: {error}", answer.revision)
             }
-            (Some((_, Told::Error(error))), _) => format!("error: {error}"),
+            (Some((_, Delivered::Error(error))), _) => format!("error: {error}"),
             (None, Some(answer)) if !answer.changes.is_empty() => {
                 format!("applied at revision {}, but the application got no answer", answer.revision)
             }
@@ -204,21 +204,21 @@ pub struct Watch {
     /// The revision at which the member began it.
     pub created: Option<i64>,
     /// All events up to this revision were delivered.
-    pub heard: i64,
+    pub received: i64,
     pub end: Option<(Time, WatchEnd)>,
 }
 
 impl Watch {
     /// The outcome in words.
     pub fn outcome(&self) -> String {
-        let heard = self.heard.max(0);
+        let received = self.received.max(0);
         match &self.end {
-            None => format!("open, events up to revision {heard}"),
-            Some((_, WatchEnd::Closed)) => format!("closed after revision {heard}"),
+            None => format!("open, events up to revision {received}"),
+            Some((_, WatchEnd::Closed)) => format!("closed after revision {received}"),
             Some((_, WatchEnd::Compacted(revision))) => {
-                format!("ended by the compaction of revision {revision}, after revision {heard}")
+                format!("ended by the compaction of revision {revision}, after revision {received}")
             }
-            Some((_, WatchEnd::Broken(error))) => format!("broken after revision {heard}: {error}"),
+            Some((_, WatchEnd::Broken(error))) => format!("broken after revision {received}: {error}"),
         }
     }
 

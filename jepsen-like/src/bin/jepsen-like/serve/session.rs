@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::faults::{Fault, Faults};
 use super::members::Members;
-use super::record::{Answer, Call, Injected, Record, Request, Time, Told};
+use super::record::{Answer, Call, Delivered, Injected, Record, Request, Time};
 use crate::util::Locked as _;
 
 /// A lease that does not end within this time is renewed by others.
@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// Notes what the application hears now.
-    pub fn told(&self, call: usize, told: Told) {
+    pub fn told(&self, call: usize, told: Delivered) {
         let at = self.now();
         self.record().calls[call].told = Some((at, told));
     }

@@ -52,27 +52,27 @@ async fn puts(seed: u64) -> (Vec<String>, Record) {
     let server = fake::serve(Bug::None).await;
     let faults = Faults::new(seed, vec![Fault::LostAnswer, Fault::Busy]);
     let (address, session) = proxied(server.address().clone(), faults).await;
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for number in 0..100 {
         let connection = Connection::connect(&address).await.unwrap();
         let value = number.to_string().into_bytes().into();
         let put = pb::PutRequest { key: "a".into(), value, ..pb::PutRequest::default() };
-        heard.push(match connection.unary(path::PUT, &Metadata::new(), encoded(&put)).await {
+        received.push(match connection.unary(path::PUT, &Metadata::new(), encoded(&put)).await {
             Ok(_) => "ok".to_owned(),
             Err(status) if status.message().starts_with("etcdserver: ") => status.message().to_owned(),
             Err(_) => "broken".to_owned(),
         });
     }
     let record = session.record().clone();
-    (heard, record)
+    (received, record)
 }
 
 #[tokio::test]
 async fn the_same_seed_and_requests_meet_the_same_faults() {
-    let (heard, record) = puts(7).await;
-    assert_eq!(heard, puts(7).await.0);
-    let count = |text: &str| heard.iter().filter(|one| *one == text).count();
-    assert!(count("ok") > 60 && count("etcdserver: request timed out") > 0, "{heard:?}");
+    let (received, record) = puts(7).await;
+    assert_eq!(received, puts(7).await.0);
+    let count = |text: &str| received.iter().filter(|one| *one == text).count();
+    assert!(count("ok") > 60 && count("etcdserver: request timed out") > 0, "{received:?}");
     assert_eq!(record.calls.len(), 100);
     // Only refused writes were not applied.
     let applied = record.calls.iter().filter(|call| call.applied().is_some()).count();

@@ -1,9 +1,10 @@
 //! Collects what the answers of a history show: the state of keys at revisions, and the writes behind gaps.
-use super::{Constraints, Fact, Seen, Sighting, Told};
+use super::{Constraints, Fact, Seen, Shown, Sighting};
 use crate::{
     check::etcd::{plan::Plan, shape::has_written},
     history::{
-        KeyValue, OpId, RangeRequest, RangeResponse, Request, Response, TxnRequest, TxnResponse, is_true,
+        KeyValue, OpId, RangeRequest, RangeResponse, Request, Response, TxnRequest, TxnResponse,
+        matches_recorded,
     },
 };
 
@@ -36,9 +37,9 @@ impl<'h> Constraints<'h> {
 
     fn note_kv(&mut self, plan: &Plan<'h>, by: OpId, kv: &'h KeyValue, keys_only: bool) {
         let key = plan.keys.id(&kv.key);
-        self.note_fact(plan, kv.mod_revision, Fact { key, told: Told::Pair { kv, keys_only }, by });
-        if !is_true(kv.create_revision, kv.mod_revision) {
-            self.note_fact(plan, kv.create_revision, Fact { key, told: Told::Creation(kv), by });
+        self.note_fact(plan, kv.mod_revision, Fact { key, shown: Shown::Pair { kv, keys_only }, by });
+        if !matches_recorded(kv.create_revision, kv.mod_revision) {
+            self.note_fact(plan, kv.create_revision, Fact { key, shown: Shown::Creation(kv), by });
         }
     }
 
@@ -49,8 +50,8 @@ impl<'h> Constraints<'h> {
         let facts = self.facts.entry(revision).or_default();
         let is_known = facts.iter().any(|known| {
             known.key == fact.key
-                && match (known.told, fact.told) {
-                    (Told::Creation(_), Told::Creation(_)) | (_, Told::Put) => true,
+                && match (known.shown, fact.shown) {
+                    (Shown::Creation(_), Shown::Creation(_)) | (_, Shown::Put) => true,
                     (known, fact) => known == fact,
                 }
         });
@@ -145,7 +146,7 @@ impl<'h> Constraints<'h> {
             self.saw(plan, key, at, seen);
             if let Seen::Present { modified, create, .. } = seen {
                 for revision in [modified, create].into_iter().flatten() {
-                    self.note_fact(plan, revision, Fact { key, told: Told::Put, by });
+                    self.note_fact(plan, revision, Fact { key, shown: Shown::Put, by });
                 }
             }
         }

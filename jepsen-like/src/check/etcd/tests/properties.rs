@@ -11,7 +11,7 @@ use super::generate::{Bytes, FULL, Features, PLAIN, generate, generate_with_chan
 use crate::{
     check::{
         Stats, Verdict,
-        etcd::{Options, check, report, report_with, search::Pace, shape::has_written},
+        etcd::{Options, check, report, report_with, search::Restarts, shape::has_written},
         wgl,
     },
     history::{History, KeyValue, Operation, Outcome, Request, Response},
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Changes its order all the time.
-const HASTY: Pace = Pace { patience: 1, choices_back: 1 };
+const HASTY: Restarts = Restarts { patience: 1, choices_back: 1 };
 
 fn config(cases: u32) -> Config {
     Config { cases, failure_persistence: None, rng_seed: RngSeed::Fixed(20_261_123), ..Config::default() }

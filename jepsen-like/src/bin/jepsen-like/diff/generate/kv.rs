@@ -15,7 +15,7 @@ const DEPTH_MAX: u32 = 3;
 
 pub fn step(rng: &mut WorkloadRng, leases: &[i64]) -> Vec<Step> {
     match rng.weighted(&[30, 34, 12, 18, 1, 3, 1, 1]) {
-        0 => vec![Step::unary(path::RANGE, &range(rng, Place::Alone))],
+        0 => vec![Step::unary(path::RANGE, &range(rng, Nesting::Alone))],
         1 => vec![Step::unary(path::PUT, &put(rng, leases))],
         2 => vec![Step::unary(path::DELETE_RANGE, &delete(rng))],
         3 => vec![Step::unary(path::TXN, &txn(rng, leases, 0))],
@@ -23,7 +23,7 @@ pub fn step(rng: &mut WorkloadRng, leases: &[i64]) -> Vec<Step> {
         5 => compact(rng),
         6 => vec![Step::unary(path::PUT, &put_of_maximum_size(rng))],
         _ => {
-            let request = range(rng, Place::Alone);
+            let request = range(rng, Nesting::Alone);
             vec![Step::unary(path::RANGE, &request), Step::stream_one(path::RANGE_STREAM, &request)]
         }
     }
@@ -31,12 +31,12 @@ pub fn step(rng: &mut WorkloadRng, leases: &[i64]) -> Vec<Step> {
 
 /// Answers of ranges in transactions are not sorted before the comparison, so their order must be certain.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Nesting {
     Alone,
     Txn,
 }
 
-fn range(rng: &mut WorkloadRng, place: Place) -> pb::RangeRequest {
+fn range(rng: &mut WorkloadRng, nesting: Nesting) -> pb::RangeRequest {
     let (key, range_end) = rng.interval();
     let mut request = pb::RangeRequest { key, range_end, revision: rng.revision(), ..Default::default() };
     request.serializable = rng.percent(30);
@@ -45,14 +45,14 @@ fn range(rng: &mut WorkloadRng, place: Place) -> pb::RangeRequest {
     }
     if rng.percent(40) {
         // Before 3.6 etcd crashes on an unknown sort target, and executes a transaction with an unknown sort order.
-        if place == Place::Alone || rng.is_modern() {
+        if nesting == Nesting::Alone || rng.is_modern() {
             request.sort_order = rng.number_of(3);
         } else {
             request.sort_order = rng.below(3) as i32;
         }
         if rng.is_modern() {
             request.sort_target = rng.number_of(5);
-        } else if place == Place::Alone {
+        } else if nesting == Nesting::Alone {
             request.sort_target = rng.below(5) as i32;
         }
     }
@@ -131,10 +131,10 @@ fn txn(rng: &mut WorkloadRng, leases: &[i64], depth: u32) -> pb::TxnRequest {
 
 fn op(rng: &mut WorkloadRng, leases: &[i64], depth: u32, reads_only: bool) -> pb::RequestOp {
     let request = if reads_only {
-        Some(Op::RequestRange(range(rng, Place::Txn)))
+        Some(Op::RequestRange(range(rng, Nesting::Txn)))
     } else {
         match rng.below(100) {
-            0..=34 => Some(Op::RequestRange(range(rng, Place::Txn))),
+            0..=34 => Some(Op::RequestRange(range(rng, Nesting::Txn))),
             35..=64 => Some(Op::RequestPut(put(rng, leases))),
             65..=84 => Some(Op::RequestDeleteRange(delete(rng))),
             85..=98 if depth < DEPTH_MAX => Some(Op::RequestTxn(txn(rng, leases, depth + 1))),

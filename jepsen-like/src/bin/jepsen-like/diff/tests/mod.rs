@@ -20,7 +20,7 @@ use super::normalise::Normaliser;
 use super::pair::ServerPair;
 use super::relative_revision::{Revisions, compacted, newest};
 use super::schema::Schema;
-use super::shrink::{self, Found};
+use super::shrink::{self, MismatchAt};
 use super::step::{Action, Step};
 use crate::etcd::{Release, encoded, path};
 use clap::ValueEnum as _;
@@ -249,7 +249,7 @@ fn requests_are_simplified_part_by_part() {
 }
 
 /// Runs steps on a correct server and on one with wrong answers.
-async fn attempt(schema: &Schema, steps: &[Step], bug: Bug) -> Option<Found> {
+async fn attempt(schema: &Schema, steps: &[Step], bug: Bug) -> Option<MismatchAt> {
     let normaliser = Normaliser { hide_ids: false };
     let mut implemented = BTreeSet::new();
     let servers = [fake::serve(Bug::None).await, fake::serve(bug).await];

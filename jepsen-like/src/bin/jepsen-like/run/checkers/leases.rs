@@ -36,8 +36,8 @@ impl Leases {
     /// A watcher was told at `now` that the lease's key is deleted.
     pub fn end(&self, id: i64, now: u64) -> Result<(), String> {
         let mut leases = self.0.locked();
-        let is_news = leases.end(id, now);
-        match leases.early(id, &[now]).filter(|_| is_news) {
+        let is_first = leases.end(id, now);
+        match leases.early(id, &[now]).filter(|_| is_first) {
             Some(Early { passed, ttl }) => Err(format!(
                 "lease {id} ended {} ms after somebody had asked for {} ms and got them",
                 passed / 1_000,

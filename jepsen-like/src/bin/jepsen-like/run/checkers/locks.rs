@@ -17,9 +17,9 @@ pub const QUEUE: &str = "lock/turn/";
 const KEYS: Keys<'static> = Keys { queue: QUEUE.as_bytes(), guarded: GUARDED.as_bytes() };
 
 #[derive(Clone, Default)]
-pub struct Turns(Arc<Mutex<Vec<lock::Granted>>>);
+pub struct Grants(Arc<Mutex<Vec<lock::Granted>>>);
 
-impl Turns {
+impl Grants {
     /// Records that a member's service granted the lock to `key` in an answer with this revision.
     pub fn grant(&self, key: Vec<u8>, revision: i64) {
         let granted = lock::Granted { key, from: revision, to: revision };

@@ -17,7 +17,7 @@ use crate::util::Locked as _;
 
 pub use self::edn::{Completion, EdnHistory, Sets};
 pub use self::leases::Leases;
-pub use self::locks::{GUARDED, QUEUE, Turns, lock_name};
+pub use self::locks::{GUARDED, Grants, QUEUE, lock_name};
 pub use self::watches::{Watcher, Watches};
 pub use detcd_jepsen_like::check::watch::Next;
 
@@ -28,7 +28,7 @@ pub struct Observations {
     pub sets: Sets,
     pub watches: Watches,
     pub leases: Leases,
-    pub turns: Turns,
+    pub grants: Grants,
     findings: Arc<Mutex<Vec<Finding>>>,
     /// Changes that the history already has from a watcher.
     seen: Arc<Mutex<BTreeSet<Seen>>>,
@@ -58,7 +58,7 @@ impl Observations {
     }
 
     /// Whether no watcher has told of this change before.
-    pub fn is_news(&self, revision: i64, key: &[u8]) -> bool {
+    pub fn is_new_change(&self, revision: i64, key: &[u8]) -> bool {
         self.seen.locked().insert((revision, key.to_vec()))
     }
 

@@ -1,7 +1,7 @@
 use detcd_jepsen_like::check::watch::Reply;
 use detcd_jepsen_like::history::{Change, Event, History, KeyValue, Outcome, PutResponse, Request, Response};
 
-use super::{GUARDED, Leases, Next, QUEUE, Turns, Watcher, Watches};
+use super::{GUARDED, Grants, Leases, Next, QUEUE, Watcher, Watches};
 use crate::util::Locked as _;
 
 /// A reply with a put at each of these revisions.
@@ -13,72 +13,72 @@ fn reply(revision: i64, puts: &[(i64, &str, &str)]) -> Reply {
     Reply { revision, events: puts.iter().map(event).collect(), ..Reply::default() }
 }
 
-fn watcher(prefix: &str, start: i64) -> Watcher {
+fn new_watcher(prefix: &str, start: i64) -> Watcher {
     Watcher::new("w".to_owned(), prefix, start, false)
 }
 
 #[test]
 fn events_come_once_and_in_order() {
-    let mut heard = watcher("", 1);
-    assert_eq!(heard.hear(reply(3, &[(2, "a", "1"), (3, "b", "1")])), Ok(Next::GoesOn));
-    assert_eq!(heard.request().start_revision, 4, "it goes on behind them");
-    let again = heard.hear(reply(4, &[(3, "b", "1")])).unwrap_err();
+    let mut watcher = new_watcher("", 1);
+    assert_eq!(watcher.check_reply(reply(3, &[(2, "a", "1"), (3, "b", "1")])), Ok(Next::GoesOn));
+    assert_eq!(watcher.request().start_revision, 4, "it goes on behind them");
+    let again = watcher.check_reply(reply(4, &[(3, "b", "1")])).unwrap_err();
     assert!(again.contains("event of revision 3"), "{again}");
-    assert!(heard.has_reached(100), "a lost watcher is not waited for");
-    assert!(watcher("", 1).hear(reply(2, &[(3, "a", "1")])).is_err(), "from the future");
-    assert!(watcher("b", 1).hear(reply(2, &[(2, "a", "1")])).is_err(), "not what it watches");
+    assert!(watcher.has_reached(100), "a lost watcher is not waited for");
+    assert!(new_watcher("", 1).check_reply(reply(2, &[(3, "a", "1")])).is_err(), "from the future");
+    assert!(new_watcher("b", 1).check_reply(reply(2, &[(2, "a", "1")])).is_err(), "not what it watches");
 }
 
 #[test]
 fn progress_promises_that_no_earlier_event_follows() {
-    let mut heard = watcher("", 1);
-    assert_eq!(heard.hear(reply(7, &[])), Ok(Next::GoesOn));
-    assert!(heard.hear(reply(8, &[(6, "a", "1")])).is_err());
+    let mut watcher = new_watcher("", 1);
+    assert_eq!(watcher.check_reply(reply(7, &[])), Ok(Next::GoesOn));
+    assert!(watcher.check_reply(reply(8, &[(6, "a", "1")])).is_err());
 }
 
 #[test]
 fn progress_does_not_go_back_on_one_stream() {
-    let mut heard = watcher("", 1);
-    assert_eq!(heard.hear(reply(7, &[])), Ok(Next::GoesOn));
-    assert_eq!(heard.request().start_revision, 8);
-    assert_eq!(heard.hear(reply(5, &[])), Ok(Next::GoesOn), "another member may be behind");
-    assert!(heard.hear(reply(4, &[])).is_err());
+    let mut watcher = new_watcher("", 1);
+    assert_eq!(watcher.check_reply(reply(7, &[])), Ok(Next::GoesOn));
+    assert_eq!(watcher.request().start_revision, 8);
+    assert_eq!(watcher.check_reply(reply(5, &[])), Ok(Next::GoesOn), "another member may be behind");
+    assert!(watcher.check_reply(reply(4, &[])).is_err());
 }
 
 #[test]
 fn a_watch_is_cancelled_only_for_what_was_compacted() {
     let compacted = |at| Reply { cancelled: Some(String::new()), compact_revision: at, ..reply(20, &[]) };
-    let mut heard = watcher("", 5);
-    assert_eq!(heard.hear(compacted(9)), Ok(Next::Again));
-    assert_eq!(heard.request().start_revision, 9);
-    assert!(heard.hear(compacted(8)).is_err(), "it was beyond that");
-    assert!(watcher("", 5).hear(compacted(0)).unwrap_err().contains("w: it was cancelled"));
+    let mut watcher = new_watcher("", 5);
+    assert_eq!(watcher.check_reply(compacted(9)), Ok(Next::Again));
+    assert_eq!(watcher.request().start_revision, 9);
+    assert!(watcher.check_reply(compacted(8)).is_err(), "it was beyond that");
+    assert!(new_watcher("", 5).check_reply(compacted(0)).unwrap_err().contains("w: it was cancelled"));
 }
 
 #[test]
 fn a_watcher_that_goes_back_is_told_everything_again() {
-    let mut heard = watcher("", 1);
-    assert_eq!(heard.hear(reply(3, &[(2, "a", "1"), (3, "b", "1")])), Ok(Next::GoesOn));
-    let past = heard.go_back(1);
+    let mut watcher = new_watcher("", 1);
+    assert_eq!(watcher.check_reply(reply(3, &[(2, "a", "1"), (3, "b", "1")])), Ok(Next::GoesOn));
+    let past = watcher.rewind(1);
     assert!(past.has_reached(100), "it is not waited for");
-    assert_eq!((past.events(), heard.events(), heard.request().start_revision), (2, 0, 3));
-    assert_eq!(heard.hear(reply(3, &[(3, "b", "1")])), Ok(Next::GoesOn));
-    heard.go_back(100);
-    assert_eq!(heard.request().start_revision, 1);
+    assert_eq!((past.events(), watcher.events(), watcher.request().start_revision), (2, 0, 3));
+    assert_eq!(watcher.check_reply(reply(3, &[(3, "b", "1")])), Ok(Next::GoesOn));
+    watcher.rewind(100);
+    assert_eq!(watcher.request().start_revision, 1);
 }
 
-fn hear(watches: &Watches, watcher: Watcher, reply: Reply) {
-    let heard = watches.add(watcher);
-    heard.locked().hear(reply).unwrap();
+fn add_watcher(watches: &Watches, watcher: Watcher, reply: Reply) {
+    let watcher = watches.add(watcher);
+    watcher.locked().check_reply(reply).unwrap();
 }
 
 /// Two watchers of everything and one of `a`, each with what it is told.
 fn verdict(told: [&[(i64, &str, &str)]; 3], written: &[(i64, &str, &str)]) -> Result<(), String> {
     let watches = Watches::default();
     for (prefix, puts) in ["", "", "a"].into_iter().zip(told) {
-        let mut watcher = watcher(prefix, 1);
-        watcher.hear(reply(9, puts)).unwrap();
-        hear(&watches, watcher, reply(9, &[]));
+        let mut watcher = new_watcher(prefix, 1);
+        watcher.check_reply(reply(9, puts)).unwrap();
+        add_watcher(&watches, watcher, reply(9, &[]));
     }
     let mut history = History::new();
     for (at, (revision, key, value)) in (0..).step_by(2).zip(written) {
@@ -117,12 +117,12 @@ fn a_lease_lasts_as_long_as_promised() {
     assert_eq!(leases.checked(), (3, 3));
 }
 
-fn grants(granted: &[(&str, i64)]) -> Turns {
-    let turns = Turns::default();
+fn grants(granted: &[(&str, i64)]) -> Grants {
+    let grants = Grants::default();
     for (key, revision) in granted {
-        turns.grant(format!("{QUEUE}{key}").into_bytes(), *revision);
+        grants.grant(format!("{QUEUE}{key}").into_bytes(), *revision);
     }
-    turns
+    grants
 }
 
 /// Two contenders queue at revisions 2 and 3, one writes with this token at 4, and the first leaves at 5.
@@ -132,7 +132,7 @@ fn turns(token: i64, granted: &[(&str, i64)]) -> Result<i64, String> {
     let mut reply = reply(5, &puts);
     reply.events[3].change = Change::Delete;
     let watches = Watches::default();
-    hear(&watches, watcher("", 1), reply);
+    add_watcher(&watches, new_watcher("", 1), reply);
     grants(granted).check(&watches.made()?)
 }
 
@@ -150,7 +150,7 @@ fn only_the_order_of_tokens_counts_behind_a_missing_revision() {
         let watches = Watches::default();
         // The first contender left at 3, and another one came at 4 and got the lock.
         let puts = [(2, "lock/turn/a", ""), (5, GUARDED, "4-1-1"), (6, GUARDED, second)];
-        hear(&watches, watcher("", 1), reply(6, &puts));
+        add_watcher(&watches, new_watcher("", 1), reply(6, &puts));
         grants(&[("a", 2), ("b", 4), ("b", 5)]).check(&watches.made()?)
     };
     assert_eq!(check("4-1-2"), Ok(2));
@@ -164,7 +164,7 @@ fn previous_pairs_are_those_that_were_there() {
         let mut reply = reply(9, &[(at[0], "a", "1"), (at[1], "a", "2"), (at[2], "a", "3")]);
         reply.events[1].prev_kv = Some(reply.events[0].kv.clone());
         reply.events[2].prev_kv = Some(KeyValue { value: was.into(), ..reply.events[1].kv.clone() });
-        hear(&watches, Watcher::new("w".to_owned(), "", 1, true), reply);
+        add_watcher(&watches, Watcher::new("w".to_owned(), "", 1, true), reply);
         watches.check(&watches.made()?, &History::new())
     };
     assert_eq!(check([2, 3, 4], "2"), Ok(()));

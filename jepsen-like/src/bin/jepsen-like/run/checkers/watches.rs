@@ -20,7 +20,7 @@ pub struct Watcher {
     pub name: String,
     pub prefix: String,
     prev_kv: bool,
-    heard: watch::Heard,
+    received: watch::Heard,
     /// It was told what cannot be, and has lost its place; nothing more is asked of it.
     is_lost: bool,
     /// It has ended; what it was told is checked all the same.
@@ -32,15 +32,15 @@ impl Watcher {
     pub fn new(name: String, prefix: &str, start: i64, prev_kv: bool) -> Watcher {
         let key = if prefix.is_empty() { vec![0] } else { prefix.into() };
         let filter = Filter { key, range_end: prefix_end(prefix), prev_kv, ..Filter::default() };
-        let mut heard = watch::Heard::new(filter);
-        heard.open(start, 0);
-        Watcher { name, prefix: prefix.to_owned(), prev_kv, heard, is_lost: false, is_over: false }
+        let mut received = watch::Heard::new(filter);
+        received.open(start, 0);
+        Watcher { name, prefix: prefix.to_owned(), prev_kv, received, is_lost: false, is_over: false }
     }
 
     /// Begins anew `back` revisions ago, like a client that was restored from an old copy. Returns the watcher as it
     /// was.
-    pub fn go_back(&mut self, back: i64) -> Watcher {
-        let start = (self.heard.next_revision() - back).max(1);
+    pub fn rewind(&mut self, back: i64) -> Watcher {
+        let start = (self.received.next_revision() - back).max(1);
         let anew = Watcher::new(self.name.clone(), &self.prefix, start, self.prev_kv);
         let mut past = std::mem::replace(self, anew);
         past.is_over = true;
@@ -52,15 +52,15 @@ impl Watcher {
         pb::WatchCreateRequest {
             key: if self.prefix.is_empty() { vec![0].into() } else { self.prefix.clone().into() },
             range_end: prefix_end(&self.prefix).into(),
-            start_revision: self.heard.open(0, 0),
+            start_revision: self.received.open(0, 0),
             prev_kv: self.prev_kv,
             ..pb::WatchCreateRequest::default()
         }
     }
 
     /// Checks a reply by itself. After an error the watcher is lost.
-    pub fn hear(&mut self, reply: impl Into<Reply>) -> Result<Next, String> {
-        self.heard.hear(reply.into()).map_err(|error| {
+    pub fn check_reply(&mut self, reply: impl Into<Reply>) -> Result<Next, String> {
+        self.received.hear(reply.into()).map_err(|error| {
             self.is_lost = true;
             match error {
                 ReplyError::Cancelled { reason } => {
@@ -73,11 +73,11 @@ impl Watcher {
 
     /// The number of events that it was told.
     pub fn events(&self) -> usize {
-        self.heard.events().values().map(Vec::len).sum()
+        self.received.events().values().map(Vec::len).sum()
     }
 
     pub fn has_reached(&self, revision: i64) -> bool {
-        self.is_lost || self.is_over || self.heard.next_revision() > revision
+        self.is_lost || self.is_over || self.received.next_revision() > revision
     }
 
     pub fn is_over(&self) -> bool {
@@ -87,7 +87,7 @@ impl Watcher {
     fn check(&self, made: &Made, answered: &[Written]) -> Result<(), String> {
         let name = &self.name;
         if let Some(watch::Difference { revision, made, told }) =
-            self.heard.difference(made, &BTreeSet::new())
+            self.received.difference(made, &BTreeSet::new())
         {
             return Err(format!(
                 "{name} heard {} of revision {revision}, which made {}",
@@ -97,7 +97,7 @@ impl Watcher {
         }
         self.check_answered(answered)?;
         // Any revision may have been compacted when the event was sent.
-        if let Some((event, was)) = self.heard.wrong_previous(made, |_| true)
+        if let Some((event, was)) = self.received.wrong_previous(made, |_| true)
             && let Some(told) = &event.prev_kv
         {
             return Err(format!(
@@ -115,10 +115,10 @@ impl Watcher {
     /// Finds an event that all watchers have missed alike.
     fn check_answered(&self, answered: &[Written]) -> Result<(), String> {
         for (revision, key, value) in answered {
-            if !key.starts_with(self.prefix.as_bytes()) || !self.heard.covers(*revision) {
+            if !key.starts_with(self.prefix.as_bytes()) || !self.received.covers(*revision) {
                 continue;
             }
-            let events = self.heard.events().get(revision).map_or(&[][..], Vec::as_slice);
+            let events = self.received.events().get(revision).map_or(&[][..], Vec::as_slice);
             let is_told = |event: &Event| {
                 event.kv.key == *key
                     && (event.change == Change::Delete) == value.is_none()
@@ -160,7 +160,7 @@ impl Watches {
             if !watcher.prefix.is_empty() || watcher.is_lost {
                 return None;
             }
-            for (&revision, events) in watcher.heard.events() {
+            for (&revision, events) in watcher.received.events() {
                 let (name, known) =
                     made.entry(revision).or_insert_with(|| (watcher.name.clone(), events.clone()));
                 // Not every watcher asks for previous pairs.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::util::at_path;
 
-const PLACES: [&str; 6] = [
+const LIBRARY_PATHS: [&str; 6] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib/faketime/libfaketimeMT.so.1",
@@ -16,7 +16,7 @@ const PLACES: [&str; 6] = [
 
 /// The path of libfaketime. It is an error if it is not installed, or does not work for this program.
 pub fn library(program: &Path) -> Result<PathBuf, String> {
-    let found = PLACES.iter().map(PathBuf::from).find(|place| place.exists());
+    let found = LIBRARY_PATHS.iter().map(PathBuf::from).find(|place| place.exists());
     let found = found.ok_or("libfaketime is not installed")?;
     let bytes = std::fs::read(program).map_err(at_path(program))?;
     // The magic bytes that Go's linker writes.

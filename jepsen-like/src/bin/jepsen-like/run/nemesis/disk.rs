@@ -32,7 +32,7 @@ impl Mount {
 
     /// Copies all files to `into` before the file system is unmounted.
     pub fn save(&self, into: &Path) -> Result<(), String> {
-        std::fs::remove_file(ballast(&self.folder)).ok();
+        std::fs::remove_file(filler(&self.folder)).ok();
         copy(&self.folder, into).map_err(at_path(&self.folder))
     }
 }
@@ -63,19 +63,19 @@ impl Drop for Mount {
     }
 }
 
-fn ballast(folder: &Path) -> PathBuf {
+fn filler(folder: &Path) -> PathBuf {
     folder.join("ballast")
 }
 
 /// Fills the file system.
 pub fn fill(folder: &Path) -> Result<(), String> {
-    let path = ballast(folder);
+    let path = filler(folder);
     let mut file = std::fs::File::create(&path).map_err(at_path(&path))?;
-    let (mut piece, zeros) = (1 << 20, vec![0; 1 << 20]);
-    while piece > 0 {
+    let (mut chunk, zeros) = (1 << 20, vec![0; 1 << 20]);
+    while chunk > 0 {
         // Write smaller chunks until not even a byte fits.
-        if file.write_all(&zeros[..piece]).is_err() {
-            piece /= 2;
+        if file.write_all(&zeros[..chunk]).is_err() {
+            chunk /= 2;
         }
     }
     Ok(())
@@ -83,6 +83,6 @@ pub fn fill(folder: &Path) -> Result<(), String> {
 
 /// Frees the space.
 pub fn free(folder: &Path) -> Result<(), String> {
-    let path = ballast(folder);
+    let path = filler(folder);
     std::fs::remove_file(&path).map_err(at_path(&path))
 }

@@ -27,18 +27,18 @@ struct Step {
 
 /// A list as it was read, with its modification revision.
 #[derive(Clone, Default)]
-struct Found {
+struct List {
     elements: Vec<u64>,
     changed: i64,
 }
 
 pub async fn work(mut client: Client, lists: Arc<Lists>, observations: Observations) {
     while !client.context.is_stopped() {
-        client.think().await;
+        client.pause().await;
         let steps: Vec<Step> = (0..=client.rng.below(3)).map(|_| step(&mut client, &lists)).collect();
         let open = observations.lists.call(client.number, "txn", &show(&steps, None));
-        let fate = transact(&mut client, &steps).await;
-        observations.lists.ret(open, fate);
+        let completion = transact(&mut client, &steps).await;
+        observations.lists.ret(open, completion);
     }
 }
 
@@ -50,7 +50,7 @@ fn step(client: &mut Client, lists: &Lists) -> Step {
 
 async fn transact(client: &mut Client, steps: &[Step]) -> Completion {
     let key = |list: u64| format!("{}{list}", Workload::Append.prefix()).into_bytes();
-    let mut lists: BTreeMap<u64, Found> = steps.iter().map(|step| (step.list, Found::default())).collect();
+    let mut lists: BTreeMap<u64, List> = steps.iter().map(|step| (step.list, List::default())).collect();
     let reads = lists.keys().map(|list| Request::get(key(*list))).collect();
     let read = Request::Txn(TxnRequest { success: reads, ..TxnRequest::default() });
     let Some(Outcome::Ok(Response::Txn(read))) = client.send(read).await else { return Completion::Failed };
@@ -60,7 +60,7 @@ async fn transact(client: &mut Client, steps: &[Step]) -> Completion {
         {
             let text = String::from_utf8_lossy(&kv.value);
             let elements = text.split(' ').filter_map(|element| element.parse().ok()).collect();
-            *found = Found { elements, changed: kv.mod_revision };
+            *found = List { elements, changed: kv.mod_revision };
         }
     }
     let compares = lists.iter().map(|(list, found)| modified_at(key(*list), found.changed)).collect();
@@ -87,7 +87,7 @@ async fn transact(client: &mut Client, steps: &[Step]) -> Completion {
 }
 
 /// The steps in Jepsen's notation. With `lists`, reads show what they found and appends take effect.
-fn show(steps: &[Step], mut lists: Option<&mut BTreeMap<u64, Found>>) -> String {
+fn show(steps: &[Step], mut lists: Option<&mut BTreeMap<u64, List>>) -> String {
     let mut text = String::from("[");
     for Step { list, append } in steps {
         let found = lists.as_mut().and_then(|lists| lists.get_mut(list));

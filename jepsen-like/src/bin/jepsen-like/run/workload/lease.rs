@@ -16,7 +16,7 @@ pub async fn work(mut client: Client, observations: Observations) {
     let mut leases = 0;
     while !client.context.is_stopped() {
         leases += 1;
-        client.think().await;
+        client.pause().await;
         let Some(lease) = grant(&mut client, &observations, leases).await else { continue };
         let key = format!("{}{lease}", Workload::Lease.prefix());
         let put = PutRequest { key: key.into(), value: "held".into(), lease, ..PutRequest::default() };

@@ -14,32 +14,32 @@ use crate::etcd::path;
 /// How long a client waits for the lock service, in milliseconds.
 const TIMEOUT_MS: (i64, i64) = (1_000, 6_000);
 
-struct Place {
+struct QueueEntry {
     lease: i64,
     key: Vec<u8>,
     created: i64,
 }
 
 pub async fn work(mut client: Client, observations: Observations) {
-    let (mut turns, mut writes) = (0, 0);
+    let (mut attempts, mut writes) = (0, 0);
     while !client.context.is_stopped() {
-        turns += 1;
-        client.think().await;
-        let Some(lease) = grant(&mut client, &observations, turns).await else { continue };
+        attempts += 1;
+        client.pause().await;
+        let Some(lease) = grant(&mut client, &observations, attempts).await else { continue };
         let key = format!("{QUEUE}{lease:x}").into_bytes();
-        let place = if client.rng.percent(50) {
+        let entry = if client.rng.percent(50) {
             lock_by_service(&mut client, &observations, lease, key).await
         } else {
             match queue(&mut client, lease, key).await {
-                Some(place) if wait(&mut client, &observations, &place).await => Some(place),
+                Some(entry) if wait(&mut client, &observations, &entry).await => Some(entry),
                 _ => None,
             }
         };
-        if let Some(place) = place {
-            hold(&mut client, &observations, &place, &mut writes).await;
+        if let Some(entry) = entry {
+            hold(&mut client, &observations, &entry, &mut writes).await;
             // Some clients leave the lock to its lease.
             if client.rng.percent(85) {
-                client.ask(Request::delete(place.key)).await;
+                client.ask(Request::delete(entry.key)).await;
             }
         }
     }
@@ -59,7 +59,7 @@ async fn lock_by_service(
     observations: &Observations,
     lease: i64,
     key: Vec<u8>,
-) -> Option<Place> {
+) -> Option<QueueEntry> {
     let connection = client.connection().await?;
     // The lock service joins the queue for its caller, and removes the key if the caller leaves.
     client.record_possible(join_queue(&key, lease));
@@ -73,46 +73,46 @@ async fn lock_by_service(
         return None;
     };
     let revision = answer.header.map_or(0, |header| header.revision);
-    observations.turns.grant(answer.key.to_vec(), revision);
+    observations.grants.grant(answer.key.to_vec(), revision);
     let Some(Response::Range(range)) = client.ask(Request::get(key.clone())).await else { return None };
     let created = range.kvs.first()?.create_revision;
-    Some(Place { lease, key, created })
+    Some(QueueEntry { lease, key, created })
 }
 
-async fn queue(client: &mut Client, lease: i64, key: Vec<u8>) -> Option<Place> {
+async fn queue(client: &mut Client, lease: i64, key: Vec<u8>) -> Option<QueueEntry> {
     let Some(Response::Txn(txn)) = client.ask(join_queue(&key, lease)).await else { return None };
     let created = match txn.responses.first() {
         Some(Response::Range(range)) => range.kvs.first()?.create_revision,
         _ => txn.revision,
     };
-    Some(Place { lease, key, created })
+    Some(QueueEntry { lease, key, created })
 }
 
 /// Waits until no older key is in the queue. Returns false if the own key is gone.
-async fn wait(client: &mut Client, observations: &Observations, place: &Place) -> bool {
+async fn wait(client: &mut Client, observations: &Observations, entry: &QueueEntry) -> bool {
     while !client.context.is_stopped() {
         if let Some(Response::Range(range)) = client.ask(prefix_range(QUEUE)).await {
             let first = range.kvs.iter().map(|kv| kv.create_revision).min();
-            if range.kvs.iter().all(|kv| kv.create_revision != place.created) {
+            if range.kvs.iter().all(|kv| kv.create_revision != entry.created) {
                 return false;
             }
-            if first == Some(place.created) {
+            if first == Some(entry.created) {
                 return true;
             }
         }
-        renew(client, observations, place.lease).await;
+        renew(client, observations, entry.lease).await;
     }
     false
 }
 
 /// Writes without checking whether the lock is still held, and may not renew its lease.
-async fn hold(client: &mut Client, observations: &Observations, place: &Place, writes: &mut u64) {
+async fn hold(client: &mut Client, observations: &Observations, entry: &QueueEntry, writes: &mut u64) {
     let renews = client.rng.percent(70);
     for _ in 0..=client.rng.below(5) {
         *writes += 1;
-        let value = format!("{}-{}-{writes}", place.created, client.number);
+        let value = format!("{}-{}-{writes}", entry.created, client.number);
         let request = Request::Txn(TxnRequest {
-            compares: vec![Compare::created(place.key.as_slice(), place.created)],
+            compares: vec![Compare::created(entry.key.as_slice(), entry.created)],
             success: vec![Request::put(GUARDED, value)],
             failure: Vec::new(),
         });
@@ -122,7 +122,7 @@ async fn hold(client: &mut Client, observations: &Observations, place: &Place, w
             return;
         }
         if renews {
-            renew(client, observations, place.lease).await;
+            renew(client, observations, entry.lease).await;
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{Client, Workload, prefix_range};
 
 pub async fn work(mut client: Client, observations: Observations) {
     while !client.context.is_stopped() {
-        client.think().await;
+        client.pause().await;
         if client.rng.percent(60) {
             let (element, history, set) = observations.sets.element();
             let open = history.call(client.number, "add", &element.to_string());

@@ -19,9 +19,9 @@ pub const EVERYTHING: &str = "";
 const WATCHERS: u64 = 3;
 const KEYS: u64 = 8;
 /// The lifetime of a stream of a wandering watcher, in milliseconds.
-const STAY: (i64, i64) = (2_000, 15_000);
+const STREAM_LIFETIME_MS: (i64, i64) = (2_000, 15_000);
 /// How far back a repeated watch starts, in revisions. Compactions usually keep fewer.
-const BACK: i64 = 3_000;
+const REWIND_MAX: i64 = 3_000;
 
 /// Puts and range deletes on watched keys.
 pub async fn work(mut client: Client, observations: Observations) {
@@ -32,10 +32,10 @@ pub async fn work(mut client: Client, observations: Observations) {
         let name = format!("watcher {n} of client {} on {prefix}", client.number);
         // Start with new events, or at the first revision.
         let start = i64::from(client.rng.percent(50));
-        let heard = observations.watches.add(Watcher::new(name, prefix, start, client.rng.percent(50)));
+        let watcher = observations.watches.add(Watcher::new(name, prefix, start, client.rng.percent(50)));
         let seed = client.rng.below(u64::MAX);
-        let watcher = Client::new(&client.context, seed, client.number);
-        observations.keep(tokio::spawn(follow(watcher, heard, observations.clone(), true)));
+        let own_client = Client::new(&client.context, seed, client.number);
+        observations.keep(tokio::spawn(follow(own_client, watcher, observations.clone(), true)));
     }
     let mut writes = 0;
     while !client.context.is_stopped() {
@@ -59,25 +59,25 @@ pub async fn work(mut client: Client, observations: Observations) {
 /// for other members, requests progress, and sometimes watches old revisions again.
 pub async fn follow(
     mut client: Client,
-    heard: Arc<Mutex<Watcher>>,
+    watcher: Arc<Mutex<Watcher>>,
     observations: Observations,
     wanders: bool,
 ) {
     loop {
         let Some(connection) = client.connection().await else { continue };
         let mut stream = connection.stream(path::WATCH, Metadata::new());
-        let create = heard.locked().request();
+        let create = watcher.locked().request();
         stream.send(encode(RequestUnion::CreateRequest(create)));
-        let stays = client.rng.millis(STAY);
+        let lifetime = client.rng.millis(STREAM_LIFETIME_MS);
         let start = Instant::now();
-        while !wanders || start.elapsed() < stays {
+        while !wanders || start.elapsed() < lifetime {
             let Received::Message(reply) = stream.recv().await else {
                 // A silent stream is replaced like a broken one.
                 client.disconnect();
                 break;
             };
             let Ok(reply) = pb::WatchResponse::decode(reply) else { continue };
-            let next = heard.locked().hear(&reply);
+            let next = watcher.locked().check_reply(&reply);
             if next.is_ok() {
                 observe(&client, &observations, &reply);
             }
@@ -93,8 +93,8 @@ pub async fn follow(
         if wanders {
             client.disconnect();
             if client.rng.percent(30) {
-                let back = client.rng.within(0, BACK);
-                let past = heard.locked().go_back(back);
+                let back = client.rng.within(0, REWIND_MAX);
+                let past = watcher.locked().rewind(back);
                 observations.watches.add(past);
             }
         }
@@ -115,7 +115,7 @@ fn observe(client: &Client, observations: &Observations, reply: &pb::WatchRespon
         if let Some(lease) = lease.filter(|_| is_delete) {
             observations.note("leases", observations.leases.end(lease, client.context.recorder.now()));
         }
-        if !observations.is_news(event.kv.mod_revision, &event.kv.key) {
+        if !observations.is_new_change(event.kv.mod_revision, &event.kv.key) {
             continue;
         }
         let request = Request::Range(RangeRequest {

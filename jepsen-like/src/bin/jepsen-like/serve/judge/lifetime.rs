@@ -20,7 +20,7 @@ pub struct Lifetime {
 pub fn all(record: &Record) -> BTreeMap<i64, Lifetime> {
     let mut all = BTreeMap::new();
     for (grant, call) in record.calls.iter().enumerate() {
-        if let (Request::Grant { .. }, Some((at, answer))) = (&call.request, call.heard()) {
+        if let (Request::Grant { .. }, Some((at, answer))) = (&call.request, call.received()) {
             let end = at + span(answer.ttl);
             let new = Lifetime { ttl: answer.ttl, grant, end, told_ended: None, revoked: None };
             all.insert(answer.lease, new);

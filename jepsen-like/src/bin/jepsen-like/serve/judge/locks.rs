@@ -127,7 +127,7 @@ fn is_protected(record: &Record, holds: &[Hold], hold: &Hold, key: &Bytes) -> bo
 fn holds(record: &Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Hold> {
     let mut holds = Vec::new();
     for (number, call) in record.calls.iter().enumerate() {
-        let Some((told, answer)) = call.heard() else { continue };
+        let Some((told, answer)) = call.received() else { continue };
         let mut add = |key: &Bytes, lease: i64, from: Time| {
             let name = queue(key, lease).unwrap_or_else(|| key.clone());
             let released = released(record, key, lease, from);
@@ -172,7 +172,7 @@ fn queue(key: &Bytes, lease: i64) -> Option<Bytes> {
 
 /// The time at which a client hears that no older key is in the queue.
 fn first_in_queue(record: &Record, call: usize, key: &Bytes, revision: i64) -> Option<Time> {
-    record.calls[call..].iter().find_map(|later| match (&later.request, later.heard()) {
+    record.calls[call..].iter().find_map(|later| match (&later.request, later.received()) {
         (Request::Read { span, created_max, .. }, Some((at, answer)))
             if *created_max == revision - 1 && span.contains(key) && answer.found.is_empty() =>
         {

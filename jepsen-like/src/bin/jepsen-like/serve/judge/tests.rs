@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::{RULES, judge};
 use crate::serve::record::{
-    Answer, Call, Change, Edit, Found, Put, Record, Renewal, RenewalStream, Request, SECOND, Span, Time,
-    Told, Watch, WatchEnd, Write,
+    Answer, Call, Change, Delivered, Edit, Pair, Put, Record, Renewal, RenewalStream, Request, SECOND, Span,
+    Time, Watch, WatchEnd, Write,
 };
 
 const LEASE: i64 = 0x77;
@@ -39,7 +39,7 @@ impl Scene {
     fn call(&mut self, tenths: u64, client: usize, request: Request, answer: Answer) -> &mut Call {
         let (at, text) = (at(tenths), format!("{request:?}"));
         let answer = Answer { revision: self.revision, succeeded: true, ..answer };
-        let told = Some((at + 1_000, Told::Answer));
+        let told = Some((at + 1_000, Delivered::Answer));
         self.record.calls.push(Call { client, member: 0, at, request, text, answer: Some(answer), told });
         self.record.calls.last_mut().unwrap()
     }
@@ -66,7 +66,7 @@ impl Scene {
 
     fn get(&mut self, tenths: u64, client: usize, key: &str, value: &str) {
         let request = Request::Read { span: Span::of(&bytes(key)), is_complete: true, created_max: 0 };
-        let found = vec![Found { key: bytes(key), value: bytes(value) }];
+        let found = vec![Pair { key: bytes(key), value: bytes(value) }];
         self.call(tenths, client, request, Answer { found, ..Answer::default() });
     }
 
@@ -101,7 +101,7 @@ impl Scene {
 
     /// A watch of `config/` that begins with the next revision.
     fn watch(&mut self, tenths: u64, start: i64) -> &mut Watch {
-        let (created, heard) =
+        let (created, received) =
             if start > 0 { (self.revision, start - 1) } else { (self.revision, self.revision) };
         self.record.watches.push(Watch {
             connection: 1,
@@ -110,7 +110,7 @@ impl Scene {
             start,
             is_filtered: false,
             created: Some(created),
-            heard,
+            received,
             end: None,
         });
         self.record.watches.last_mut().unwrap()
@@ -127,7 +127,7 @@ impl Scene {
 
 /// The application hears of a timeout, though the write was applied.
 fn lose(call: &mut Call) {
-    call.told = Some((call.at + 1_000, Told::Error("etcdserver: request timed out".to_owned())));
+    call.told = Some((call.at + 1_000, Delivered::Error("etcdserver: request timed out".to_owned())));
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_list_with_a_late_answer_counts() {
     scene.put(3, 1, "config/a", "2");
     scene.record.watches[0].end = Some((at(5), WatchEnd::Compacted(2)));
     scene.list(40, "config/");
-    scene.record.calls.last_mut().unwrap().told = Some((at(63), Told::Answer));
+    scene.record.calls.last_mut().unwrap().told = Some((at(63), Delivered::Answer));
     scene.watch(64, 3);
     scene.put(120, 1, "other", "1");
     scene.has(&[]);
@@ -313,7 +313,7 @@ fn a_watch_that_goes_on_from_its_last_revision_misses_nothing() {
         scene.put(1, 1, "config/a", "1");
         scene.watch(2, 0);
         scene.put(3, 1, "config/a", "2");
-        scene.record.watches[0].heard = 2;
+        scene.record.watches[0].received = 2;
         scene.record.watches[0].end = Some((at(4), WatchEnd::Broken("connection reset".to_owned())));
         scene.put(5, 1, "config/a", "3");
         scene.watch(6, start);

@@ -43,7 +43,7 @@ pub fn check(record: &Record) -> Vec<Finding> {
             continue;
         }
         let missed = events(record, &watch.span).find(|event| {
-            event.revision > watch.heard
+            event.revision > watch.received
                 && event.call.at.max(*at) + GRACE < last
                 && !is_asked_again(record, watch, *at, event)
         });
@@ -53,7 +53,7 @@ pub fn check(record: &Record) -> Vec<Finding> {
             "The watch of {key} was {reason}, at {}. The application had its events up to revision {}, and never asked for \
              that of revision {}: \"{}\".",
             seconds(*at),
-            watch.heard,
+            watch.received,
             event.revision,
             event.call.text
         );
@@ -93,14 +93,14 @@ fn is_asked_again(record: &Record, watch: &Watch, end: Time, event: &Event<'_>) 
         later.at >= end
             && later.span.contains(event.key)
             && later.first().is_none_or(|first| first <= event.revision)
-            && (later.heard >= event.revision || matches!(later.end, None | Some((_, WatchEnd::Closed))))
+            && (later.received >= event.revision || matches!(later.end, None | Some((_, WatchEnd::Closed))))
     });
     if is_watched {
         return true;
     }
     let last = record.last_request();
     let reads = record.calls.iter().filter(|call| call.at >= end && reads(call, event.key));
-    let reads = reads.filter(|call| match call.heard() {
+    let reads = reads.filter(|call| match call.received() {
         Some((_, answer)) => answer.revision >= event.revision,
         None => call.at + PATIENCE > last,
     });

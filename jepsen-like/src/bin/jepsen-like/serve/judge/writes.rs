@@ -20,7 +20,7 @@ pub fn check(record: &Record) -> Vec<Finding> {
     for (first, lost) in record.calls.iter().enumerate() {
         // A write with a lease tells about its writer, so that repeating it changes nothing. If its comparisons failed, its
         // edits were not made.
-        let Some((write, answer)) = lost.applied().filter(|_| lost.heard().is_none()) else { continue };
+        let Some((write, answer)) = lost.applied().filter(|_| lost.received().is_none()) else { continue };
         if !answer.succeeded
             || write.edits.iter().any(|edit| edit.put.as_ref().is_some_and(|put| put.lease != 0))
         {
@@ -67,7 +67,7 @@ fn doubled(record: &Record, first: usize, retry: usize, write: &Write, again: &W
         }
         // Without a read before the first write, the read after it only looked whether it was applied.
         let is_read = |call: &Call| {
-            call.heard().is_some()
+            call.received().is_some()
                 && matches!(&call.request, Request::Read { span: read, .. } if read.contains(&span.key))
         };
         let mut earlier = record.calls[..first].iter().rev().take_while(|call| !has_changed(call));
@@ -119,8 +119,8 @@ fn overwritten<'r>(record: &'r Record, first: usize, retry: usize, write: &Write
 
 /// Whether the application made such writes again after it had heard of their success.
 fn is_habit(record: &Record, is_same: impl Fn(&Write) -> bool) -> bool {
-    let heard = record.calls.iter().filter(|call| call.heard().is_some());
-    let mut same = heard.filter(|call| matches!(&call.request, Request::Write(write) if is_same(write)));
+    let received = record.calls.iter().filter(|call| call.received().is_some());
+    let mut same = received.filter(|call| matches!(&call.request, Request::Write(write) if is_same(write)));
     same.nth(HABIT - 1).is_some()
 }
 
@@ -129,7 +129,7 @@ fn changes(call: &Call, key: &Bytes) -> bool {
 }
 
 fn has_read(call: &Call, key: &Bytes, value: &Bytes) -> bool {
-    call.heard().is_some_and(|(_, answer)| {
+    call.received().is_some_and(|(_, answer)| {
         answer.found.iter().any(|found| found.key == *key && found.value == *value)
     })
 }
@@ -165,37 +165,39 @@ fn repeats(before: &[u8], one: &[u8], two: &[u8]) -> bool {
         return true;
     }
     let before = if before.is_empty() { &b"0"[..] } else { before };
-    let (Some(before), Some(one), Some(two)) = (parts(before), parts(one), parts(two)) else { return false };
-    let is_same_step = |((before, one), two): ((&Part, &Part), &Part)| match (before, one, two) {
-        (Part::Number(before), Part::Number(one), Part::Number(two)) => one - before == two - one,
+    let (Some(before), Some(one), Some(two)) = (tokens(before), tokens(one), tokens(two)) else {
+        return false;
+    };
+    let is_same_step = |((before, one), two): ((&Token, &Token), &Token)| match (before, one, two) {
+        (Token::Number(before), Token::Number(one), Token::Number(two)) => one - before == two - one,
         (before, one, two) => before == one && one == two,
     };
     before.len() == one.len() && one.len() == two.len() && before.iter().zip(&one).zip(&two).all(is_same_step)
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Part {
+enum Token {
     Number(i128),
     Text(String),
 }
 
 /// Splits a value into numbers and the text between.
-fn parts(value: &[u8]) -> Option<Vec<Part>> {
+fn tokens(value: &[u8]) -> Option<Vec<Token>> {
     const DIGITS_MAX: usize = 30;
     let text = std::str::from_utf8(value).ok()?;
-    let mut parts = Vec::new();
+    let mut tokens = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let is_number = first.is_ascii_digit();
         let end = rest.find(|c: char| c.is_ascii_digit() != is_number).unwrap_or(rest.len());
-        let (part, behind) = rest.split_at(end);
-        parts.push(match part.parse() {
-            Ok(number) if is_number && part.len() <= DIGITS_MAX => Part::Number(number),
-            _ => Part::Text(part.to_owned()),
+        let (token, behind) = rest.split_at(end);
+        tokens.push(match token.parse() {
+            Ok(number) if is_number && token.len() <= DIGITS_MAX => Token::Number(number),
+            _ => Token::Text(token.to_owned()),
         });
         rest = behind;
     }
-    Some(parts)
+    Some(tokens)
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use super::body::{Body, BoxError};
 use super::frames::Splitter;
 use super::{Client, failed, status};
 use crate::serve::faults::{Action, Fault};
-use crate::serve::messages::Asked;
-use crate::serve::record::{Request, Told};
+use crate::serve::messages::KnownRequest;
+use crate::serve::record::{Delivered, Request};
 
 const UNAVAILABLE: u32 = 14;
 const RESOURCE_EXHAUSTED: u32 = 8;
@@ -27,12 +27,12 @@ pub async fn serve(
 ) -> Result<Response<Body>, BoxError> {
     let method = head.uri.path().to_owned();
     // An unknown method may be a stream. Any message can be empty, so a method that does not decode nothing is unknown.
-    if Asked::decode(&method, Bytes::new()).is_none() {
+    if KnownRequest::decode(&method, Bytes::new()).is_none() {
         return Ok(client.forward(head, Body::Unread(body)).await?.map(Body::Unread));
     }
     let whole = body.collect().await?.to_bytes();
     let payload = Splitter::first(&whole).and_then(|message| message.payload());
-    let Some(asked) = payload.and_then(|payload| Asked::decode(&method, payload)) else {
+    let Some(asked) = payload.and_then(|payload| KnownRequest::decode(&method, payload)) else {
         let body = Body::of(vec![Frame::data(whole)]);
         return Ok(client.forward(head, body).await?.map(Body::Unread));
     };
@@ -42,7 +42,7 @@ pub async fn serve(
     match &action {
         Some(Action::Refuse) => {
             session.inject(Fault::Busy, Some(call), format!("refused with \"{TOO_MANY}\""));
-            session.told(call, Told::Error(TOO_MANY.to_owned()));
+            session.told(call, Delivered::Error(TOO_MANY.to_owned()));
             return Ok(failed(RESOURCE_EXHAUSTED, TOO_MANY));
         }
         Some(Action::Reset) => {
@@ -69,7 +69,7 @@ pub async fn serve(
     };
     let (code, message) = answered.status();
     if code != 0 {
-        session.told(call, Told::Error(message));
+        session.told(call, Delivered::Error(message));
         return Ok(answered.into_response());
     }
     let is_applied = session.record().calls[call].applied().is_some();
@@ -82,7 +82,7 @@ pub async fn serve(
             }
             let text = format!("the write was applied, and answered with \"{TIMED_OUT}\"");
             session.inject(Fault::LostAnswer, Some(call), text);
-            session.told(call, Told::Error(TIMED_OUT.to_owned()));
+            session.told(call, Delivered::Error(TIMED_OUT.to_owned()));
             return Ok(failed(UNAVAILABLE, TIMED_OUT));
         }
         Some(Action::Outlive(lease)) => {
@@ -98,7 +98,7 @@ pub async fn serve(
         }
         _ => {}
     }
-    session.told(call, Told::Answer);
+    session.told(call, Delivered::Answer);
     Ok(answered.into_response())
 }
 
@@ -114,7 +114,7 @@ async fn exchange(
     head: request::Parts,
     whole: Bytes,
     call: usize,
-    asked: Asked,
+    asked: KnownRequest,
 ) -> Result<Answered, BoxError> {
     let response = client.forward(head, Body::of(vec![Frame::data(whole)])).await?;
     let (head, body) = response.into_parts();

@@ -83,7 +83,7 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
         Err(_) => return,
     }
     // The HTTP/2 library owns the socket. A second handle lets a fault reset it.
-    let Ok((stream, handle)) = twice(stream) else { return };
+    let Ok((stream, handle)) = duplicate(stream) else { return };
     let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -143,7 +143,7 @@ async fn is_http2(stream: &TcpStream) -> std::io::Result<bool> {
     Err(std::io::ErrorKind::TimedOut.into())
 }
 
-fn twice(stream: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
+fn duplicate(stream: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
     let stream = stream.into_std()?;
     let handle = stream.try_clone()?;
     Ok((TcpStream::from_std(stream)?, TcpStream::from_std(handle)?))

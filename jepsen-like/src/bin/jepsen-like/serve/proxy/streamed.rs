@@ -9,8 +9,8 @@ use super::body::Sender;
 use super::frames::Message;
 use super::stream::{Conversation, send};
 use crate::etcd::path;
-use crate::serve::messages::Asked;
-use crate::serve::record::{Answer, Told};
+use crate::serve::messages::KnownRequest;
+use crate::serve::record::{Answer, Delivered};
 
 pub struct Streamed {
     client: Arc<Client>,
@@ -27,7 +27,7 @@ impl Streamed {
 
 impl Conversation for Streamed {
     async fn asked(self: &Arc<Self>, message: Message, to_member: &Sender) {
-        let asked = message.payload().and_then(|payload| Asked::decode(&self.method, payload));
+        let asked = message.payload().and_then(|payload| KnownRequest::decode(&self.method, payload));
         if let Some(asked) = asked {
             let Client { owner, member, session, .. } = &*self.client;
             self.call.get_or_init(|| session.called(*owner, *member, asked.request(), asked.text()));
@@ -54,7 +54,7 @@ impl Conversation for Streamed {
         let is_told = self.client.session.record().calls[*call].told.is_some();
         match error {
             Some(error) if !is_told => {
-                let told = if error.is_empty() { Told::Answer } else { Told::Error(error) };
+                let told = if error.is_empty() { Delivered::Answer } else { Delivered::Error(error) };
                 self.client.session.told(*call, told);
             }
             _ => {}
@@ -66,5 +66,5 @@ impl Conversation for Streamed {
 fn range(payload: bytes::Bytes) -> Option<Answer> {
     let part: pb::RangeStreamResponse = detcd_proto::Message::decode(payload).ok()?;
     let payload = detcd_proto::Message::encode_to_vec(&part.range_response?);
-    Asked::Range(pb::RangeRequest::default()).answer(payload.into())
+    KnownRequest::Range(pb::RangeRequest::default()).answer(payload.into())
 }

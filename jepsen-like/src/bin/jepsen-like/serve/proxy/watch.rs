@@ -52,7 +52,7 @@ struct Open {
 }
 
 /// The fate of a member's answer.
-enum Fate {
+enum Handling {
     Pass,
     Keep,
     /// The answer was kept, and a compaction is due after this revision.
@@ -87,14 +87,14 @@ impl Conversation for Watches {
         let Some(answer) = message.decode::<pb::WatchResponse>() else {
             return send(message, to_client).await;
         };
-        let fate = self.fate(&answer, &message);
-        match fate {
-            Fate::Pass => self.deliver(&answer, message, to_client).await,
-            Fate::Keep => {}
-            Fate::Compact(revision) => {
+        let handling = self.handling(&answer, &message);
+        match handling {
+            Handling::Pass => self.deliver(&answer, message, to_client).await,
+            Handling::Keep => {}
+            Handling::Compact(revision) => {
                 tokio::spawn(self.clone().compact(answer, revision, to_client.clone()));
             }
-            Fate::Reset => {
+            Handling::Reset => {
                 let text = "the connection was reset before an event of a watch".to_owned();
                 self.client.reset(Fault::Reset, None, text);
                 // Nothing may follow the lost event.
@@ -131,7 +131,7 @@ impl Watches {
             start: create.start_revision,
             is_filtered: !create.filters.is_empty(),
             created: None,
-            heard: create.start_revision - 1,
+            received: create.start_revision - 1,
             end: None,
         });
         record.watches.len() - 1
@@ -142,37 +142,41 @@ impl Watches {
         self.client.session.record().watches[watch].end.get_or_insert((at, end));
     }
 
-    fn fate(&self, answer: &pb::WatchResponse, message: &Message) -> Fate {
+    fn handling(&self, answer: &pb::WatchResponse, message: &Message) -> Handling {
         let mut state = self.state();
         if answer.created {
             if let Some(open) = state.pending.pop_front() {
                 state.open.insert(answer.watch_id, open);
             }
-            return Fate::Pass;
+            return Handling::Pass;
         }
         if answer.watch_id < 0 {
             // Progress of all watches: not while events of one are held back.
-            return if state.open.values().any(|open| open.held.is_some()) { Fate::Keep } else { Fate::Pass };
+            return if state.open.values().any(|open| open.held.is_some()) {
+                Handling::Keep
+            } else {
+                Handling::Pass
+            };
         }
-        let Some(open) = state.open.get_mut(&answer.watch_id) else { return Fate::Pass };
+        let Some(open) = state.open.get_mut(&answer.watch_id) else { return Handling::Pass };
         if open.is_over {
-            return Fate::Keep;
+            return Handling::Keep;
         }
         if let Some(held) = &mut open.held {
             held.push(message.clone());
-            return Fate::Keep;
+            return Handling::Keep;
         }
         open.events += answer.events.len() as u64;
         match open.fault {
             Some((fault, after)) if open.events > after => {
                 open.fault = None;
                 if fault != Fault::Compaction {
-                    return Fate::Reset;
+                    return Handling::Reset;
                 }
                 open.held = Some(vec![message.clone()]);
-                Fate::Compact(answer.events.first().map_or(0, revision))
+                Handling::Compact(answer.events.first().map_or(0, revision))
             }
-            _ => Fate::Pass,
+            _ => Handling::Pass,
         }
     }
 
@@ -197,12 +201,12 @@ impl Watches {
                 if answer.created && watch.created.is_none() {
                     watch.created = Some(now);
                     if watch.start <= 0 {
-                        watch.heard = now;
+                        watch.received = now;
                     }
                 } else if let Some(event) = answer.events.last() {
-                    watch.heard = watch.heard.max(revision(event));
+                    watch.received = watch.received.max(revision(event));
                 } else if !answer.created && !answer.canceled {
-                    watch.heard = watch.heard.max(now);
+                    watch.received = watch.received.max(now);
                 }
             }
             if answer.canceled {

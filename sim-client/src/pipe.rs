@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-pub(crate) struct Line<T>(Arc<Mutex<Queue<T>>>);
+pub(crate) struct Pipe<T>(Arc<Mutex<Queue<T>>>);
 
 struct Queue<T> {
     items: VecDeque<T>,
@@ -15,19 +15,19 @@ struct Queue<T> {
     waker: Option<Waker>,
 }
 
-impl<T> Clone for Line<T> {
-    fn clone(&self) -> Line<T> {
-        Line(self.0.clone())
+impl<T> Clone for Pipe<T> {
+    fn clone(&self) -> Pipe<T> {
+        Pipe(self.0.clone())
     }
 }
 
-impl<T> Default for Line<T> {
-    fn default() -> Line<T> {
-        Line(Arc::new(Mutex::new(Queue { items: VecDeque::new(), has_ended: false, waker: None })))
+impl<T> Default for Pipe<T> {
+    fn default() -> Pipe<T> {
+        Pipe(Arc::new(Mutex::new(Queue { items: VecDeque::new(), has_ended: false, waker: None })))
     }
 }
 
-impl<T> Line<T> {
+impl<T> Pipe<T> {
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -89,9 +89,9 @@ impl<T> Line<T> {
 }
 
 /// Ends its line when it is dropped.
-pub(crate) struct Ending<T>(pub Line<T>);
+pub(crate) struct EndOnDrop<T>(pub Pipe<T>);
 
-impl<T> Drop for Ending<T> {
+impl<T> Drop for EndOnDrop<T> {
     fn drop(&mut self) {
         self.0.end();
     }
