@@ -1,9 +1,9 @@
 //! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and a judge says
 //! what the application did wrong.
 
+mod checkers;
 mod command;
 mod faults;
-mod judge;
 mod members;
 mod messages;
 mod page;

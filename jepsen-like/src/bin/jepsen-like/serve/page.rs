@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use super::judge::{Evidence, Finding};
+use super::checkers::{Evidence, Finding};
 use super::record::{Record, Time};
 
 /// Longer lists make browsers slow. The page says how much it leaves out.

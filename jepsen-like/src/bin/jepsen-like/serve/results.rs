@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::judge::{Finding, RULES, judge};
+use super::checkers::{Finding, RULES, check};
 use super::messages::span_text;
 use super::page::{escaped, page};
 use super::record::Record;
@@ -20,7 +20,7 @@ const SHOWN_MAX: usize = 3;
 
 /// Judges the record and writes all files. Returns the number of findings.
 pub fn report(folder: &Path, facts: &str, record: &Record) -> Result<usize, String> {
-    let findings = judge(record);
+    let findings = check(record);
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
         std::fs::write(&path, text).map_err(at_path(&path))
@@ -132,7 +132,7 @@ fn summary(facts: &str, findings: &[Finding], record: &Record) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::judge::Evidence;
+    use super::super::checkers::Evidence;
     use super::*;
 
     #[test]

@@ -6,8 +6,8 @@ use clap::Parser;
 use detcd_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::checkers::check;
 use super::faults::{Fault, Faults};
-use super::judge::judge;
 use super::members::Members;
 use super::record::Record;
 use super::session::Session;
@@ -77,7 +77,7 @@ async fn the_same_seed_and_requests_meet_the_same_faults() {
     // Only refused writes were not applied.
     let applied = record.calls.iter().filter(|call| call.applied().is_some()).count();
     assert_eq!(applied, 100 - count("etcdserver: too many requests"));
-    assert!(judge(&record).is_empty());
+    assert!(check(&record).is_empty());
 }
 
 #[tokio::test]

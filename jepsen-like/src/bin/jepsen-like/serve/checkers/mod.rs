@@ -33,7 +33,7 @@ pub struct Evidence {
     pub text: String,
 }
 
-pub fn judge(record: &Record) -> Vec<Finding> {
+pub fn check(record: &Record) -> Vec<Finding> {
     let lifetimes = lifetime::all(record);
     let mut findings = locks::check(record, &lifetimes);
     findings.extend(writes::check(record));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{RULES, judge};
+use super::{RULES, check};
 use crate::serve::record::{
     Answer, Call, Change, Delivered, Edit, Pair, Put, Record, Renewal, RenewalStream, Request, SECOND, Span,
     Time, Watch, WatchEnd, Write,
@@ -118,7 +118,7 @@ impl Scene {
 
     #[track_caller]
     fn has(&self, expected: &[&str]) {
-        let findings = judge(&self.record);
+        let findings = check(&self.record);
         let rules: Vec<&str> = findings.iter().map(|finding| finding.rule).collect();
         assert_eq!(rules, expected, "{findings:#?}");
         assert!(rules.iter().all(|rule| RULES.contains(rule)));
