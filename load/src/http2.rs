@@ -10,9 +10,9 @@ const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
-/// Of DATA and HEADERS.
+/// A flag of DATA and HEADERS frames.
 const END_STREAM: u8 = 1;
-/// Of SETTINGS and PING.
+/// A flag of SETTINGS and PING frames.
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
@@ -34,7 +34,7 @@ pub struct Connection {
     next_stream: u32,
     /// Bytes that the server accepts on this connection.
     window: i64,
-    /// Bytes that it accepts on a new stream.
+    /// Bytes that the server accepts on a new stream.
     stream_window: i64,
     /// Bodies that did not fit into a window.
     waiting: Vec<Body>,
@@ -53,9 +53,9 @@ struct Body {
 /// A received frame.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// The number of bytes that it took from the input.
+    /// The number of bytes that the frame took from the input.
     pub length: usize,
-    /// 0 if the frame does not concern a call.
+    /// The stream of the frame; 0 if it does not concern a call.
     pub stream: u32,
     /// Part of a response's body.
     pub data: &'a [u8],
@@ -97,7 +97,7 @@ impl Connection {
         self.next_stream += 2;
         frame(&mut self.out, HEADERS, END_HEADERS, stream, &self.headers);
         if stream == 1 {
-            // The path, which was added first, to the content type, which was added last and has the index 62.
+            // Later calls refer to the server's table: the path was added first (65), the content type last (62).
             self.headers = vec![0x83, 0x86, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
         }
         let mut state = Body { stream, bytes: Vec::new(), sent: 0, window: self.stream_window, is_last };
@@ -143,7 +143,7 @@ impl Connection {
         Ok(Some(read))
     }
 
-    /// Opens the window again after half of it.
+    /// Counts received bytes, and reopens the window when half of it is used.
     fn count_received(&mut self, bytes: u32) {
         self.received += bytes;
         if self.received > WINDOW_MAX / 2 {

@@ -2,6 +2,8 @@
 //!
 //! Each connection has a thread that writes a request when a response arrives. That costs a few microseconds per
 //! request, so the servers are measured and not this program. `cargo xtask bench` runs it.
+//!
+//! This crate is internal to detcd: its interface may change in any release.
 
 #![forbid(unsafe_code)]
 
@@ -27,13 +29,13 @@ const WARM_UP: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub struct Load {
-    /// Host and port.
+    /// The server's host and port.
     pub address: String,
     pub kind: Kind,
     pub connections: u32,
     /// Requests in flight on all connections together.
     pub clients: u32,
-    /// Keys that exist, with numbers from 0 on.
+    /// The number of keys that exist. They are numbered from 0.
     pub keys: u32,
     pub value_bytes: usize,
     /// Time between a response and the next request on the same connection.
@@ -49,7 +51,7 @@ pub struct Load {
 pub enum Kind {
     /// Requests for random keys.
     Requests(Request),
-    /// So many watchers of one key on each of `clients` streams, while another connection changes it.
+    /// `per_stream` watchers of one key on each of `clients` streams, while another connection changes the key.
     Watch { per_stream: u32 },
 }
 
@@ -67,7 +69,7 @@ pub struct Report {
     pub seconds: f64,
     pub server_cpu_seconds: f64,
     pub client_cpu_seconds: f64,
-    /// Of undisturbed requests, in microseconds, ascending.
+    /// The latencies of undisturbed requests, in microseconds, ascending.
     pub latencies: Vec<u32>,
     pub disturbed_latencies: Vec<u32>,
 }
@@ -238,7 +240,7 @@ impl Socket {
         Ok(Socket { stream, buffer: vec![0; 1 << 18], end: 0 })
     }
 
-    /// Sends what there is to send, and waits for frames. `each` gets them in order.
+    /// Sends the pending bytes of `http`, and waits for frames. `each` gets them in order.
     fn exchange(
         &mut self,
         http: &mut http2::Connection,
@@ -265,7 +267,7 @@ impl Socket {
 /// Values of random bytes, and random keys.
 struct Random {
     state: u64,
-    /// Longer than a value, so that values differ by where they start.
+    /// Random bytes, longer than a value, so that values differ by where they start.
     pool: Vec<u8>,
     value_bytes: usize,
 }

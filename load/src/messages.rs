@@ -5,7 +5,7 @@
 pub enum Request {
     Put,
     Get,
-    /// Answered by the member itself.
+    /// A read that the member answers from its own state.
     SerializableGet,
     /// Puts a key if it exists.
     Txn,
@@ -35,7 +35,7 @@ impl Request {
         }
     }
 
-    /// The least size of a right response, if all keys have values of this size.
+    /// The minimum size of a successful response, if all values have `value` bytes.
     pub fn response_bytes(self, value: usize) -> usize {
         match self {
             Request::Put | Request::Txn => 1,
@@ -60,7 +60,7 @@ impl Request {
             }
             Request::Txn => {
                 nested(out, 1, |compare| {
-                    // Greater than version 0.
+                    // The comparison: the key's version is greater than 0.
                     integer(compare, 1, 1);
                     bytes(compare, 3, &key);
                     integer(compare, 4, 0);
@@ -71,7 +71,7 @@ impl Request {
     }
 }
 
-/// Eight bytes, in the order of the numbers.
+/// The key with this number. Keys have eight bytes and sort like their numbers.
 pub fn key(mut number: u32) -> [u8; 8] {
     let mut key = *b"k0000000";
     for digit in key[1..].iter_mut().rev() {

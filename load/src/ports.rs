@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicU16, Ordering::Relaxed},
 };
 
-/// Below those of outgoing connections, which could take one before its server listens, or while it restarts.
+/// Ports below the ephemeral range, where no outgoing connection can take one before its server listens or restarts.
 const PORTS: Range<u16> = 10_000..30_000;
 
 /// Processes that start together have neighbouring numbers, and look for ports this far apart.

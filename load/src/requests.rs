@@ -65,7 +65,7 @@ pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Resul
     }
 }
 
-/// None if there are no more.
+/// The key of the next request; None if all keys of [`Amount::Keys`] are used.
 fn next_key(load: &Load, request: Request, shared: &Shared, random: &mut Random) -> Option<u32> {
     match load.amount {
         Amount::Keys(_, end) => Some(shared.next_key.fetch_add(1, Relaxed)).filter(|key| *key < end),

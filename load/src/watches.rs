@@ -6,11 +6,11 @@ use std::time::Instant;
 use crate::messages::{self, Request, WATCH};
 use crate::{DONE, Latencies, Load, POLL_INTERVAL, Random, SILENCE_MAX, Shared, Socket, http2};
 
-/// The key that all watch.
+/// The number of the key that all watchers watch.
 const KEY: u32 = 0;
 /// Changes that the watchers can be behind, so that the server always has events to send and never a slow watcher.
 const BEHIND_MAX: u64 = 64;
-/// Changes in flight.
+/// The maximum number of puts in flight.
 const WRITERS: usize = 8;
 
 /// Opens the streams of one connection and counts their events until all changes have arrived.

@@ -150,7 +150,7 @@ impl AuthClient {
     }
 }
 
-/// The same calls on the whole client.
+/// The calls of [`AuthClient`] on the whole client.
 impl Client {
     forwarded! { auth_client:
         auth_enable() -> AuthEnableResponse;

@@ -21,7 +21,7 @@ const CHECK_NS: u64 = 100_000_000;
 #[derive(Clone)]
 pub(crate) struct Channel {
     shared: Arc<Shared>,
-    /// Requests carry no token.
+    /// Whether requests are sent without a token.
     is_anonymous: bool,
 }
 
@@ -330,7 +330,7 @@ pub(crate) struct Incoming<T> {
 }
 
 impl<T> Incoming<T> {
-    /// None at the end of the stream.
+    /// Polls the next response; None at the end of the stream.
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         self.pipe.poll_next(cx)
     }
@@ -357,17 +357,17 @@ fn status(error: &ClientError) -> Status {
     Status::new(Code::from_i32(error.code() as i32), error.message())
 }
 
-/// No process listens at the endpoint.
+/// The error when no process listens at the endpoint.
 fn refused() -> Status {
     Status::unavailable("tcp connect error")
 }
 
-/// Keep-alives got no answer.
+/// The error when keep-alives get no answer.
 fn silent() -> Status {
     Status::unavailable("keep-alive timed out")
 }
 
-/// The connection broke: the request may have been carried out.
+/// The error when the connection breaks. The request may have been carried out.
 fn broken() -> Status {
     Status::unknown("h2 protocol error: http2 error")
 }

@@ -31,9 +31,9 @@ struct State {
     cut_members: Vec<u32>,
     /// For each client, the number of faults that cut it off from all members.
     cut_clients: Vec<u32>,
-    /// Thousandths of the answers that are lost.
+    /// The share of answers that are lost, in thousandths.
     lost_permille: u64,
-    /// No more faults come.
+    /// Whether all faults have ended for good.
     is_calm: bool,
 }
 

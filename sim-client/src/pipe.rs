@@ -32,7 +32,7 @@ impl<T> Pipe<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns false, and drops the item, after the end.
+    /// Appends an item. After the end of the pipe, drops it and returns false.
     pub fn push(&self, item: T) -> bool {
         let waker = {
             let mut queue = self.lock();
@@ -42,14 +42,14 @@ impl<T> Pipe<T> {
             queue.items.push_back(item);
             queue.waker.take()
         };
-        // Outside the lock: a waker may hold the last reference to a task.
+        // Wake outside the lock: a waker may hold the last reference to a task.
         if let Some(waker) = waker {
             waker.wake();
         }
         true
     }
 
-    /// Nothing can be pushed any more. Unread items stay.
+    /// Closes the pipe for pushes. Unread items can still be read.
     pub fn end(&self) {
         let waker = {
             let mut queue = self.lock();
@@ -65,7 +65,7 @@ impl<T> Pipe<T> {
         self.lock().has_ended
     }
 
-    /// None after the end.
+    /// Polls the next item; None once the pipe has ended and is empty.
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let before;
         let polled = {
@@ -88,7 +88,7 @@ impl<T> Pipe<T> {
     }
 }
 
-/// Ends its line when it is dropped.
+/// Ends its pipe when it is dropped.
 pub(crate) struct EndOnDrop<T>(pub Pipe<T>);
 
 impl<T> Drop for EndOnDrop<T> {

@@ -67,7 +67,7 @@ impl Simulation {
     }
 
     /// # Panics
-    /// If there are none, or more than 9.
+    /// If `members` is 0, or more than 9.
     pub fn members(mut self, members: usize) -> Simulation {
         let is_possible = (1..=MEMBERS_MAX).contains(&members);
         assert!(is_possible, "a simulation has 1 to {MEMBERS_MAX} members, not {members}");
@@ -104,7 +104,7 @@ impl Simulation {
         }
     }
 
-    /// The same, with the failure as a value.
+    /// Like [`Simulation::run`], but returns the failure.
     ///
     /// # Panics
     /// In a build without `--cfg madsim`.
@@ -189,7 +189,7 @@ fn start(seed: u64, members: usize, journal: Journal) -> Network {
     Network::new(seed, members, handle, nodes, journal)
 }
 
-/// etcd's defaults.
+/// The configuration of a member, with etcd's defaults.
 fn config(slot: Slot, members: usize) -> Config {
     let founders: Vec<Member> = (0..members).map(founder).collect();
     let cluster_id = ClusterId::of_members(founders.iter().map(|member| member.id));
@@ -282,7 +282,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// As `Display`, since `unwrap` and `expect` print it.
+/// Writes the same text as `Display`, since `unwrap` and `expect` print it.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

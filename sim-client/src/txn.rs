@@ -98,7 +98,7 @@ impl Txn {
         Txn { request, has_when: false, has_then: false, has_else: false }
     }
 
-    /// All of them must hold.
+    /// The comparisons, all of which must hold.
     ///
     /// # Panics
     /// If it is called twice, or after the operations.
@@ -123,7 +123,7 @@ impl Txn {
         self
     }
 
-    /// The operations if one does not.
+    /// The operations if a comparison does not hold.
     ///
     /// # Panics
     /// If it is called twice.

@@ -66,7 +66,7 @@ async fn serve(
     sent: EndOnDrop<WatchRequest>,
     responses: Responses<pb::WatchResponse>,
 ) -> std::result::Result<(), ClientError> {
-    // Both at once: a member takes a request only once there is room for its reply.
+    // Both directions run at once: a member takes a request only once there is room for its reply.
     first(pass_on(&requests, &sent.0, &responses), answer(replies, &responses)).await
 }
 

@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-/// Two 64-bit lanes, multiplied by different odd constants and folded.
+/// Hashes words in two 64-bit lanes, which are multiplied by different odd constants and folded.
 pub(super) fn hash_words(words: impl IntoIterator<Item = u64>) -> u128 {
     let mut mixer = Mixer::new(0);
     words.into_iter().for_each(|word| mixer.word(word));

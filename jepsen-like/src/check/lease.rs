@@ -20,7 +20,7 @@ pub struct Leases {
 
 #[derive(Clone, Debug)]
 struct Promise {
-    /// By each clock, before the client asked.
+    /// The time on each clock before the client asked.
     asked: Vec<u64>,
     ttl: u64,
 }
@@ -49,7 +49,7 @@ impl Leases {
         self.revoked.insert(lease);
     }
 
-    /// A lease was seen to be gone. Returns whether that is news.
+    /// Records that a lease was seen to be gone. Returns whether that is the first time.
     pub fn end(&mut self, lease: i64, now: u64) -> bool {
         let is_news = !self.ended.contains_key(&lease);
         self.ended.entry(lease).or_insert(now);

@@ -58,7 +58,7 @@ pub enum Violation {
     Granted { index: usize, queue: Queue },
 }
 
-/// Everything that is wrong, by revisions, and the last revision up to which each is known. After a missing revision
+/// Returns all violations in order, and the last revision before the first missing one. After a missing revision
 /// the checker knows only of keys that it sees put, and grants are not checked.
 pub fn check(made: &Made, keys: Keys<'_>, granted: &[Granted]) -> (Vec<Violation>, i64) {
     let mut violations = Vec::new();

@@ -55,7 +55,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The names are stable, for the fingerprints of failures.
+/// The rule that a history breaks. The names are stable, since fingerprints of failures contain them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ViolationKind {
@@ -113,7 +113,7 @@ pub struct Stats {
     pub refused: u64,
     /// Operations of unknown outcome that could have written.
     pub unknown_fate: u64,
-    /// Those of them that must have taken effect.
+    /// Operations of unknown outcome that must have taken effect.
     pub unknown_placed: u64,
     /// Revisions filled by expired leases.
     pub expiries: u64,

@@ -314,7 +314,7 @@ fn done(change: &Changed) -> String {
     }
 }
 
-/// The error in the words of this checker.
+/// The error as the end of the sentence "client 7 ...".
 fn sentence(error: ReplyError) -> String {
     match error {
         ReplyError::OutOfOrder { at, next, .. } if at < next => {

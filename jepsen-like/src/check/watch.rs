@@ -23,7 +23,7 @@ pub struct Filter {
     pub no_puts: bool,
     pub no_deletes: bool,
     pub prev_kv: bool,
-    /// Large replies may come in pieces.
+    /// Whether large replies may come in fragments.
     pub fragment: bool,
 }
 
@@ -175,7 +175,7 @@ impl Position {
         Ok(())
     }
 
-    /// `revision` is the header's; `fragment`: more pieces of this reply follow.
+    /// Checks the events of a reply and advances. `revision` is the header's; with `fragment`, more of the reply follows.
     pub fn events(
         &mut self,
         filter: &Filter,
@@ -230,7 +230,7 @@ pub enum Next {
     Again,
 }
 
-/// A revision of which a watcher was told something else than the store made.
+/// A revision whose events at a watcher differ from the store's changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference<'a> {
     pub revision: i64,
@@ -322,7 +322,7 @@ impl Heard {
         self.spans.iter().any(|&(from, upto)| (from..=upto).contains(&revision))
     }
 
-    /// The first revision of which something else was told than was made. A compaction keeps of several changes of one
+    /// The first revision whose events differ from the store's changes. A compaction keeps of several changes of one
     /// key at its own revision only the last; `compactions` are those that there may have been.
     pub fn difference<'a>(&'a self, made: &'a Made, compactions: &BTreeSet<i64>) -> Option<Difference<'a>> {
         let spans = self.spans.iter().filter(|(from, upto)| from <= upto);
@@ -376,7 +376,7 @@ impl Heard {
     }
 }
 
-/// Whether a watch was told what was made, previous pairs aside.
+/// Whether a received event equals the store's change, apart from previous pairs.
 fn is_event(told: &Event, made: &Event) -> bool {
     told.change == made.change && is_pair(&told.kv, &made.kv)
 }

@@ -73,7 +73,7 @@ pub fn read(text: &str) -> Result<Recorded, ReadError> {
     read_from(text.as_bytes())
 }
 
-/// Does the same for a file. In the [`jsonl`] format its text may be larger than memory.
+/// Like [`read`], from a reader. In the [`jsonl`] format its text may be larger than memory.
 pub fn read_from(mut from: impl BufRead) -> Result<Recorded, ReadError> {
     let mut text = Vec::new();
     while text.trim_ascii().is_empty() && from.read_until(b'\n', &mut text).map_err(ReadError::Io)? > 0 {

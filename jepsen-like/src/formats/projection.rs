@@ -155,7 +155,7 @@ impl Keys {
                 }
             }
             Request::Txn(txn) => {
-                // Nested transactions.
+                // Registers cannot express the writes of nested transactions.
                 for op in txn.operations() {
                     let mut inner = Vec::new();
                     self.add_ops(op, None, &mut inner);

@@ -96,12 +96,12 @@ pub(super) const NONMONOTONIC: &str = "nonmonotonic-watch";
 pub(super) struct Pairing {
     pub ops: Vec<Op>,
     events: u64,
-    /// By process, and by operation where processes are not named.
+    /// Calls without an answer, by process, and by operation where processes are not named.
     open: BTreeMap<(Value, String), usize>,
 }
 
 impl Pairing {
-    /// `repeats`: a comparison that did not hold repeats the value of its call.
+    /// Adds a call or an answer. With `repeats`, a comparison that did not hold repeats the value of its call.
     pub fn add(&mut self, event: Event, repeats: bool) -> Result<(), ReadError> {
         let Event { line, process, kind, f, key, value, is_refused } = event;
         // The nemesis is not a client.

@@ -127,7 +127,7 @@ fn each<T: DeserializeOwned>(
     }
 }
 
-/// Go writes `null` for an empty slice.
+/// Reads `null` as the default value, since Go writes it for an empty slice.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -351,7 +351,7 @@ mod json {
     }
 
     impl Condition {
-        /// The version counts if there is one, else the revision.
+        /// Compares the version if there is one, else the revision.
         fn translate(&self) -> Compare {
             let target = match self.expected_version {
                 version if version > 0 => CompareTarget::Version(version),
@@ -407,7 +407,7 @@ mod json {
     }
 
     impl Operation {
-        /// `None` for a request that does not concern the store.
+        /// The operation of a history, or `None` for a request that does not concern the store.
         pub fn translate(&self) -> Result<Option<super::Operation>, String> {
             let Input { r#type, lease_grant, lease_revoke, range, txn, compact } = &self.input;
             let Output { revision, .. } = self.output;

@@ -47,7 +47,7 @@ impl Value {
     }
 }
 
-/// As EDN.
+/// Writes the value as EDN.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |f: &mut fmt::Formatter<'_>, items: &[Value]| {
@@ -84,7 +84,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// As EDN too, since models describe their states with `{:?}`.
+/// Writes the value as EDN too, since models describe their states with `{:?}`.
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -112,7 +112,7 @@ pub(super) enum Notation {
     Json,
 }
 
-/// Low enough for the stack.
+/// The deepest nesting of values, low enough for the stack of the recursive parser.
 const DEPTH_MAX: usize = 200;
 
 /// Parses a sequence of values.

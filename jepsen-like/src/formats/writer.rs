@@ -52,7 +52,7 @@ struct Event<'r> {
     value: &'r Value,
 }
 
-/// An error names the line of an operation that the format cannot express.
+/// Writes a history in `form`. An error names the line of an operation that the format cannot express.
 pub fn write(recording: &Recording, form: Form) -> Result<Written, ReadError> {
     let ops = &recording.ops;
     let is_strings = ops.iter().any(|op| op.key.is_some());
@@ -227,7 +227,7 @@ pub fn registers(history: &History) -> Result<(Recording, usize), ReadError> {
     Ok((Recording { ops, nil_is_known: false }, left_out))
 }
 
-/// Translates them on into Porcupine's strings, where a missing key is an empty string.
+/// Translates the result of [`registers`] into Porcupine's strings, where a missing key is an empty string.
 pub fn strings(registers: Recording) -> Recording {
     let text = |value: Value| if value == Value::Nil { Value::Text(String::new()) } else { value };
     let translated = |mut op: Op| {

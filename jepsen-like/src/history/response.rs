@@ -101,7 +101,7 @@ pub struct DeleteResponse {
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// `responses` belong to the operations of the branch that ran. The revisions in their headers count as evidence unless
+/// A transaction's answer, with those of the branch that ran. The revisions in their headers count as evidence unless
 /// they are 0, for a header that is missing or was not recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -18,7 +18,7 @@ pub struct Watch {
     pub start_revision: i64,
     #[serde(skip_serializing_if = "is_default")]
     pub prev_kv: bool,
-    /// In the order of their arrival. The fragments of a reply are joined.
+    /// The replies in the order of their arrival. The fragments of a reply are joined.
     pub replies: Vec<WatchReply>,
 }
 

@@ -19,7 +19,7 @@ type Contents = BTreeMap<Vec<u8>, KeyValue>;
 pub struct Keyspace {
     /// Contents by revision. The last one is current.
     revisions: BTreeMap<i64, Contents>,
-    /// -1 before the first compaction.
+    /// The compacted revision; -1 before the first compaction.
     compacted: i64,
     leases: BTreeMap<i64, i64>,
 }
@@ -108,7 +108,7 @@ impl Keyspace {
         }
     }
 
-    /// Checks the preconditions of a request.
+    /// Finds the errors with which etcd rejects a request before it changes anything.
     fn check_preconditions(&self, request: &Request, in_txn: bool) -> Result<(), ClientError> {
         match request {
             Request::Range(range) => {
@@ -298,7 +298,7 @@ impl Model for Etcd {
     type State = Keyspace;
     type Op = Request;
     type Ret = Outcome;
-    /// Revisions connect all keys.
+    /// A history has one part, since revisions connect all keys.
     type Part = ();
 
     fn init(&self) -> Keyspace {

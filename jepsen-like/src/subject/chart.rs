@@ -12,12 +12,12 @@ use crate::{
     model::Model,
 };
 
-/// More bars would be hard to read.
+/// The maximum number of bars in a chart; more would be hard to read.
 const BARS_MAX: usize = 400;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chart {
-    /// In the order of their calls.
+    /// The operations in the order of their calls.
     pub bars: Vec<Bar>,
     /// Orders of operations, by their numbers. In an illegal history an order ends before an operation that it cannot
     /// explain; its number follows.

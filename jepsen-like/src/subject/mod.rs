@@ -119,7 +119,7 @@ impl Subject {
     }
 }
 
-/// Some tests use the name `read` for transactions that only read.
+/// Whether any operation is a transaction. Some tests use the name `read` for transactions that only read.
 fn is_transaction(ops: &[Op]) -> bool {
     let some = |op: &Op| transactions::accesses(&op.asked).is_some_and(|accesses| !accesses.is_empty());
     ops.iter().any(some)
@@ -141,7 +141,7 @@ pub struct Checked {
     pub chart: Chart,
 }
 
-/// An operation that does not fit `subject` is an error.
+/// Checks a history with the checker for `subject`. An operation that does not fit it is an error.
 pub fn check(
     recording: &Recording,
     subject: Subject,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{formats::Value, model::Model};
 
-/// A counter.
+/// A counter that starts at 0.
 pub(super) struct Counter;
 
 #[derive(Debug, PartialEq)]

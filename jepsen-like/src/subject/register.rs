@@ -27,7 +27,7 @@ use crate::{
 
 /// Registers by number.
 struct Cells {
-    /// `None` for nil or 0, whichever is read first.
+    /// The initial value; `None` for nil or 0, whichever is read.
     first: Option<Value>,
     is_versioned: bool,
 }

@@ -73,7 +73,7 @@ fn translate(op: &Op, has_lists: bool) -> Result<Txn, ReadError> {
     Ok(Txn { call: op.call, ret: op.ret, fate, accesses: steps.into_iter().filter_map(step).collect() })
 }
 
-/// The evidence with its neighbours, or the beginning.
+/// Draws the evidence of a violation with its neighbours, or else the beginning of the history.
 fn chart(ops: &[Op], txns: &[Txn], evidence: &[usize]) -> Chart {
     let first = evidence.iter().copied().min().unwrap_or(0);
     let last = evidence.iter().copied().max().unwrap_or(txns.len().saturating_sub(1));

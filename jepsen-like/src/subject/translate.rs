@@ -110,7 +110,7 @@ pub(super) fn set(ops: &[Op], options: &wgl::Options<'_>) -> Result<Checked, Rea
     })
 }
 
-/// JSON has strings for the numeric keys of a map.
+/// The name of an account, as a number where possible: JSON has strings for the numeric keys of a map.
 fn named(account: &Value) -> Value {
     match account {
         Value::Text(text) => text.parse().map_or_else(|_| account.clone(), Value::Int),
@@ -146,7 +146,7 @@ pub(super) fn bank(op: &Op) -> Translated<Bank> {
     Ok(effect(op).map(|answer| (translated, answer.map(|_| result))))
 }
 
-/// `[[:read :x 1] [:write :y 2]]`
+/// Parses a transaction like `[[:read :x 1] [:write :y 2]]`.
 fn accesses(value: &Value) -> Option<Vec<Access>> {
     let access = |access: &Value| match access.items()? {
         [f, key, value] => match f.word()? {

@@ -130,7 +130,7 @@ fn against_writes(ops: &[Op], seen: &Received<'_>) -> Option<(String, Vec<usize>
     Some((why, vec![seen.last, lost, newest]))
 }
 
-/// The evidence, or the beginning.
+/// Draws the evidence of a violation, or else the beginning of the history.
 fn chart(ops: &[Op], evidence: &[usize]) -> Chart {
     const BARS_MAX: usize = 200;
     let mut shown: Vec<usize> =

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 /// A history is impossible, or two servers differ.
 pub const VIOLATION: u8 = 1;
-/// There is no result.
+/// The command could not run, or a checker reached no verdict.
 pub const NO_RESULT: u8 = 2;
 /// No mistake was found, but the tested command failed.
 pub const COMMAND_FAILED: u8 = 3;

@@ -19,7 +19,7 @@ use crate::util::at_path;
 const PUT_PAUSE: Duration = Duration::from_millis(10);
 /// How long the writer measures puts in each phase.
 const PHASE_TIME: Duration = Duration::from_secs(5);
-/// How late a lease may expire.
+/// The wait between the end of the first TTL and the measurement of expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 /// Renewals in flight on one stream.
 const WINDOW: i64 = 100;

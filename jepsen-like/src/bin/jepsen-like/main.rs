@@ -39,7 +39,7 @@ enum Command {
     FetchEtcd(etcd::fetch::FetchArgs),
 }
 
-/// The main thread's usual size. Checkers that run on threads of the runtime recurse as deeply as on the main thread.
+/// The usual stack size of a main thread. Checkers recurse as deeply on the threads of the runtime.
 const STACK: usize = 8 << 20;
 
 /// The exit code that shells report for SIGPIPE.

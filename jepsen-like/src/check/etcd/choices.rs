@@ -17,7 +17,7 @@ use crate::{
     history::{Request, matches_recorded},
 };
 
-/// Candidates are named by their index in [`Plan::candidates`].
+/// The order and the use of candidates, which are named by their index in [`Plan::candidates`].
 pub(super) struct Choices<'p, 'h> {
     plan: &'p Plan<'h>,
     pub constraints: Constraints<'h>,
@@ -30,12 +30,12 @@ pub(super) struct Choices<'p, 'h> {
     pub order: Vec<usize>,
     /// `order` is sorted by the call, in steps of this many revisions (a power of two), the newest first.
     span_bits: u32,
-    /// The only gap that a candidate can fill, because answers show its write there.
+    /// For each candidate, the only gap that it can fill, because answers show its write there.
     only_at: Vec<Option<i64>>,
-    /// The gap that a candidate fills.
+    /// For each candidate, the gap that it fills.
     pub used_at: Vec<Option<i64>>,
     pub used_fingerprint: u128,
-    /// The smallest index among interchangeable candidates.
+    /// For each candidate, the smallest index among those that are interchangeable with it.
     pub twins: Vec<usize>,
 }
 
@@ -211,7 +211,7 @@ impl<'p, 'h> Choices<'p, 'h> {
     }
 }
 
-/// Equal requests have equal effects, so only one of them needs to be tried.
+/// Computes [`Choices::twins`]. Equal requests have equal effects, so only one of them needs to be tried.
 fn twins(plan: &Plan<'_>) -> Vec<usize> {
     let mut first: BTreeMap<(&Request, i64), usize> = BTreeMap::new();
     let twin = |(c, candidate): (usize, &Candidate)| match candidate.write {

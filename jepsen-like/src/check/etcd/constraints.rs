@@ -36,7 +36,7 @@ pub(super) enum Shown<'h> {
 
 #[derive(Default)]
 struct KeyConstraints {
-    /// By revision.
+    /// The states that answers show of the key, by revision.
     sightings: Vec<Sighting>,
     /// Revisions that certainly put the key.
     puts: Vec<i64>,
@@ -59,7 +59,7 @@ pub(super) struct RequiredWrite {
 
 pub(super) struct Constraints<'h> {
     facts: BTreeMap<i64, Vec<Fact<'h>>>,
-    /// Only for keys that a candidate can change.
+    /// The constraints of each key that a candidate can change.
     keys: BTreeMap<usize, KeyConstraints>,
     /// The revisions at which each key is seen, if there are more than [`SCANNED_MAX`] keys.
     sightings: Vec<(i64, usize)>,

@@ -22,7 +22,7 @@ struct Compaction {
     id: OpId,
     revision: i64,
     call: u64,
-    /// When it had certainly taken effect.
+    /// The time by which the compaction had certainly taken effect.
     done: Option<u64>,
 }
 
@@ -43,9 +43,9 @@ pub(super) fn first_violation(
 }
 
 struct Compactions {
-    /// By call, each with the highest revision of all calls so far.
+    /// The times of calls, ascending, each with the highest compaction called so far.
     called: Vec<(u64, i64, OpId)>,
-    /// By answer, each with the highest revision of all answers so far.
+    /// The times of answers, ascending, each with the highest compaction answered so far.
     done: Vec<(u64, i64, OpId)>,
 }
 

@@ -383,7 +383,7 @@ impl<'h> Execution<'_, 'h> {
         found || compare_pair(compare, None)
     }
 
-    /// Inner headers have the revision that the transaction has reached.
+    /// Checks the header of an operation, which has the revision that its transaction has reached.
     fn header(&self, what: &str, told: i64) -> Result<(), Mismatch> {
         let reached = if self.changed { self.begin + 1 } else { self.begin };
         if told == 0 || told == reached {
@@ -396,7 +396,7 @@ impl<'h> Execution<'_, 'h> {
     }
 }
 
-/// A missing key fails every comparison of values, and counts as 0 in all others.
+/// Whether a comparison holds. A missing key fails every comparison of values, and counts as 0 in all others.
 fn compare_pair(compare: &Compare, version: Option<&Version<'_>>) -> bool {
     let number = |stored: fn(&Version<'_>) -> i64, given: i64| version.map_or(0, stored).cmp(&given);
     let ordering = match &compare.target {

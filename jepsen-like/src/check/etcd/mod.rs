@@ -144,7 +144,7 @@ fn count(op: &Operation, stats: &mut Stats) {
     }
 }
 
-/// Fills `log`, if there is one, for a legal history.
+/// Checks the shape of answers, real time, the replay and errors, in this order. Fills `log` if the replay succeeds.
 fn check_stages(
     history: &History,
     options: &Options,

@@ -15,7 +15,7 @@ pub(super) struct Floor {
 
 /// The floor of every operation. At equal times calls come before answers, so such operations are concurrent.
 pub(super) fn floors(ops: &[Operation], origin: i64) -> Vec<Floor> {
-    // Sorted apart, since calls are mostly in order already.
+    // Calls and answers are sorted separately, since calls are mostly in order already.
     let mut calls: Vec<(u64, OpId)> = ops.iter().enumerate().map(|(id, op)| (op.call, id)).collect();
     calls.sort_unstable();
     let answer = |(id, op): (OpId, &Operation)| Some((op.ret?, id, op.response()?.revision()));

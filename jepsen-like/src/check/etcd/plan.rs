@@ -21,13 +21,13 @@ pub(super) enum Write {
 /// A write that may have made a revision that no known write has.
 pub(super) struct Candidate {
     pub write: Write,
-    /// Its revision is above this one, which was seen before the call.
+    /// The write's revision is above this one, which was seen before the call.
     pub above: i64,
-    /// Its revision is at most this one.
+    /// The write's revision is at most this one.
     pub upto: i64,
-    /// Every key that it can change, or that can change its effect.
+    /// Every key that the write can change, or that can change its effect.
     pub keys: Vec<usize>,
-    /// A lease can be granted and expire again.
+    /// Whether the candidate can fill several gaps: a lease can be granted and expire again.
     pub reusable: bool,
 }
 

@@ -40,7 +40,7 @@ impl Default for Restarts {
 /// After so many revisions without another change of order, the search returns to the default order.
 const EASY_REVISIONS: i64 = 64;
 
-/// Failed situations to remember.
+/// The maximum number of failed situations that the search remembers.
 const REMEMBERED_MAX: usize = 200_000;
 
 pub(super) enum SearchResult {
@@ -74,7 +74,7 @@ pub(super) struct Search<'p, 'h> {
     plan: &'p Plan<'h>,
     choices: Choices<'p, 'h>,
     store: Store<'h>,
-    /// The candidate of an answered revoke.
+    /// The candidate of each answered revoke.
     revokes: BTreeMap<OpId, usize>,
     frames: Vec<Frame>,
     failed: BTreeMap<(i64, u128, u128), KeySet>,
@@ -94,7 +94,7 @@ pub(super) struct Search<'p, 'h> {
     reached: i64,
     reached_after: u64,
     out_of_budget: bool,
-    /// `states`, and a fraction of the candidates that were skipped.
+    /// The work that counts against the budget: `states`, and a fraction of the candidates that were skipped.
     effort: u64,
     effort_max: u64,
     pub states: u64,

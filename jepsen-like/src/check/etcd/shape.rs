@@ -48,7 +48,7 @@ fn txn_form(request: &TxnRequest, response: &TxnResponse, upto: i64) -> Option<S
     branch.iter().zip(&response.responses).find_map(|(request, response)| form(request, response, upto))
 }
 
-/// An answer never shows a change that is newer than its own revision.
+/// Finds a pair that is newer than the revision of its own answer.
 fn newer(kvs: &[KeyValue], upto: i64) -> Option<String> {
     let kv = kvs.iter().find(|kv| kv.mod_revision > upto || kv.create_revision > kv.mod_revision)?;
     Some(format!("it shows {}, and its answer says revision {upto}", super::execute::describe_kv(kv)))

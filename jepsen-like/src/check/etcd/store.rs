@@ -21,7 +21,7 @@ pub(super) struct Mark {
 }
 
 pub(super) struct Store<'h> {
-    /// By key number, oldest first.
+    /// The versions of each key, by key number, oldest first.
     versions: Vec<Vec<Version<'h>>>,
     /// The newest complete revision. Writes go to the next one until [`Store::commit`].
     revision: i64,
@@ -93,7 +93,7 @@ impl<'h> Store<'h> {
         &self.versions[key]
     }
 
-    /// `None` keeps the key's old value or lease; the key must exist.
+    /// Writes a key. `None` keeps its old value or lease, for which the key must exist.
     pub fn put(&mut self, key: usize, value: Option<&'h [u8]>, lease: Option<i64>) {
         let before = self.live(key).copied();
         let revision = self.revision + 1;
@@ -113,7 +113,7 @@ impl<'h> Store<'h> {
         self.push(key, Version { revision: self.revision + 1, create: 0, version: 0, lease: 0, value: &[] });
     }
 
-    /// Whether anything was written since the last commit.
+    /// Whether anything was written since the mark.
     pub fn is_dirty(&self, since: Mark) -> bool {
         self.journal.len() > since.journal
     }

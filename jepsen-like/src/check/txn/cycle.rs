@@ -11,7 +11,7 @@ use crate::check::{Violation, ViolationKind};
 /// Transactions with the reason why each came before the next one.
 pub(super) type Cycle<'t> = Vec<(usize, Dependency<'t>)>;
 
-/// Nodes at which to look for a short cycle.
+/// The maximum number of nodes at which the search for a short cycle starts.
 const STARTS_MAX: usize = 200;
 
 /// A short cycle of the worst kind in the graph.

@@ -10,9 +10,9 @@ pub(super) type Version = (u32, Option<u32>);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Effects {
-    /// Versions written by others.
+    /// The versions that the transaction read and did not write itself.
     pub reads: Vec<Version>,
-    /// Keys.
+    /// The keys that the transaction wrote.
     pub writes: Vec<u32>,
     /// The transaction took effect between these times.
     pub call: u64,
@@ -21,12 +21,12 @@ pub(super) struct Effects {
 
 pub(super) struct Facts<'t> {
     pub keys: Vec<&'t Value>,
-    /// By transaction; `None` if it need not have taken effect.
+    /// The effects of each transaction; `None` if it need not have taken effect.
     pub effects: Vec<Option<Effects>>,
 }
 
 impl<'t> Facts<'t> {
-    /// Returns `None` if no register was read.
+    /// Collects the effects of all transactions. Returns `None` if no register was read.
     pub fn of(txns: &'t [Txn], writers: &Writers<'t>, graph: &Graph<'t>) -> Option<Self> {
         let mut numbers: BTreeMap<&Value, u32> = BTreeMap::new();
         let mut keys = Vec::new();

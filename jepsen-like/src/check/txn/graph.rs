@@ -22,7 +22,7 @@ pub(super) enum Dependency<'t> {
 }
 
 impl Dependency<'_> {
-    /// Edges are used in this order: the fewer kinds a cycle needs, the worse it is.
+    /// The order in which the search for cycles admits edges. A cycle of lower ranks is a worse anomaly.
     pub fn rank(self) -> u8 {
         match self {
             Dependency::Same | Dependency::Overwritten(_) => 0,
@@ -35,7 +35,7 @@ impl Dependency<'_> {
 
 pub(super) struct Graph<'t> {
     pub txns: usize,
-    /// By the earlier node. Nodes from `txns` on are virtual: they stand for no transaction and save edges.
+    /// The outgoing edges of each node. Nodes from `txns` on are virtual: they stand for no transaction and save edges.
     pub edges: Vec<Vec<(u32, Dependency<'t>)>>,
 }
 
@@ -73,7 +73,7 @@ impl<'t> Graph<'t> {
         Group { members, first_virtual }
     }
 
-    /// `before` came before all members of the group but itself.
+    /// Records that `before` came before all members of the group but itself.
     pub fn add_group(&mut self, before: usize, group: &Group, why: Dependency<'t>) {
         let (earlier, later) = match group.members.binary_search(&before) {
             Ok(n) => (n, n + 1),

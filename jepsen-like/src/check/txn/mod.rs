@@ -48,7 +48,7 @@ pub struct Txn {
     /// The time of the answer, if there was one.
     pub ret: Option<u64>,
     pub fate: Fate,
-    /// In their order. Only the reads of a committed transaction are known.
+    /// The operations in their order. Only the reads of a committed transaction are known.
     pub accesses: Vec<Access>,
 }
 
@@ -170,7 +170,7 @@ struct Writers<'t> {
 }
 
 impl<'t> Writers<'t> {
-    /// An error: a value has two writers.
+    /// Fails if a value has two writers.
     fn of(txns: &'t [Txn]) -> Result<Self, String> {
         let mut by_value = BTreeMap::new();
         let mut keys = std::collections::BTreeSet::new();

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::check::fingerprint::hash_words;
 
-/// The most transactions to try, far more than a usual history needs.
+/// The maximum number of transactions that the search tries, far more than a usual history needs.
 fn budget(txns: usize) -> usize {
     200_000 + 400 * txns
 }
@@ -34,7 +34,7 @@ struct Step {
 /// A choice, with the steps that followed from it.
 struct Choice {
     steps: Vec<Step>,
-    /// The alternatives.
+    /// The transactions that are still to be tried instead.
     others: Vec<u32>,
 }
 
@@ -132,7 +132,7 @@ impl Search<'_, '_> {
             })
     }
 
-    /// A transaction that only reads can always come as early as possible.
+    /// Places all read-only transactions that fit now. They can always come as early as possible.
     fn read_all(&mut self) -> Vec<Step> {
         let mut steps = Vec::new();
         loop {
@@ -195,7 +195,7 @@ impl Search<'_, '_> {
         self.set_ready(txn, true);
     }
 
-    /// Returns the key's version before.
+    /// Makes `version` the present one of `key`. Returns the version before.
     fn hold(&mut self, key: u32, version: Version) -> Version {
         let of = |(key, writer): Version| hash_words([key.into(), writer.map_or(u64::MAX, u64::from)]);
         let before = std::mem::replace(&mut self.now[key as usize], version);

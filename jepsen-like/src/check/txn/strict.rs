@@ -11,10 +11,10 @@ use super::{
     graph::{Dependency, Graph},
 };
 
-/// The most clock entries to hold, of four bytes each.
+/// The maximum number of entries in all vector clocks, of four bytes each.
 const CLOCKS_MAX: usize = 100_000_000;
 
-/// A few rounds are enough for most histories; the search finds the rest.
+/// The maximum number of rounds of inference. A few are enough for most histories; the search finds the rest.
 const ROUNDS_MAX: usize = 100;
 
 /// Transactions in chains: each had ended before the next one in its chain began.

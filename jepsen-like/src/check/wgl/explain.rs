@@ -6,7 +6,7 @@ use crate::{
     model::Model,
 };
 
-/// Operations to list.
+/// The maximum number of operations that the text lists.
 const LINES_MAX: usize = 24;
 
 pub(super) fn violation<M: Model>(model: &M, calls: &[Call<M::Op, M::Ret>], illegal: &Illegal) -> Violation {

@@ -27,7 +27,7 @@ impl Events {
         }
     }
 
-    /// `None` at the head.
+    /// The event at `place`; `None` at the head.
     pub fn at(&self, place: u32) -> Option<Event> {
         place.checked_sub(1).map(|n| self.events[n as usize])
     }

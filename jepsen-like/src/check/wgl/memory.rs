@@ -28,7 +28,7 @@ impl Visited {
     }
 }
 
-/// Fingerprints are hashes already.
+/// Uses a fingerprint as its own hash.
 #[derive(Default)]
 struct IdentityHasher(u64);
 

@@ -263,7 +263,7 @@ struct Round<'r> {
     open: &'r [usize],
     /// The next part to check, as an index into `open`.
     next: &'r AtomicUsize,
-    /// The budget of each part, unless it is the last one.
+    /// The budget of each part; `None` if only one part is left.
     states: Option<u64>,
 }
 
@@ -313,7 +313,7 @@ impl<'s> Budget<'s> {
         Self { shared, part, left: 0, taken: 0, own }
     }
 
-    /// Counts a state. An error: the budget is used up.
+    /// Counts a state. Fails if the budget is used up.
     fn spend(&mut self) -> Result<(), SearchResult> {
         if let Some(own) = &mut self.own {
             if *own == 0 {

@@ -14,14 +14,15 @@ use crate::{check::fingerprint, model::Model};
 /// The part that an operation plays in a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// As recorded.
+    /// The operation takes part as it was recorded.
     Recorded,
-    /// As recorded, but without its answer.
+    /// The operation takes part without its answer.
     Open,
     /// It may take effect at any time, even before its call, or never.
     Optional,
     /// It may take effect any number of times, at any time.
     Repeatable,
+    /// The operation is left out.
     Left,
 }
 
@@ -45,7 +46,7 @@ pub(super) struct Partial {
 
 struct Step<S> {
     place: u32,
-    /// `None` for a read.
+    /// The state before the step, and its alternatives; `None` for a read.
     choice: Option<Choice<S>>,
 }
 
@@ -78,7 +79,7 @@ pub(super) struct Search<'a, M: Model> {
     partials_max: usize,
 }
 
-/// Events to search for a read that has become impossible.
+/// The number of events that are searched for a read that has become impossible.
 const LOOK_AHEAD: usize = 64;
 
 impl<'a, M: Model> Search<'a, M> {

@@ -10,10 +10,10 @@ use super::{
 };
 use crate::model::Model;
 
-/// States for one attempt, and for the partial orders.
+/// The budgets in states for one attempt, and for the partial orders.
 const STATES_EACH: u64 = 20_000;
 const STATES_SHOWN: u64 = 2_000_000;
-/// States for all attempts together.
+/// The budget in states for all attempts together.
 const STATES_ALL: u64 = 20_000_000;
 const PARTIALS_MAX: usize = 6;
 

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 pub struct Expected {
-    /// Patterns with their verdicts. The first match counts.
+    /// Path patterns with their expected verdicts. The first match counts.
     rules: Vec<(String, &'static str)>,
     compared: usize,
     different: usize,

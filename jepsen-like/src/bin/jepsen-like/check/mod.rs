@@ -99,7 +99,7 @@ struct Checked {
     operations: usize,
     verdict: Verdict,
     chart: Chart,
-    /// Evidence that could not be used.
+    /// Why the members' logs could not be used as evidence.
     remark: Option<String>,
     /// The time for checking, without reading the file.
     took: Duration,

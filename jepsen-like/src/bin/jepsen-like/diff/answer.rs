@@ -6,7 +6,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, 
 /// How the server under test begins the error of a method that it does not implement yet.
 const UNIMPLEMENTED: &str = "unimplemented:";
 
-/// Longer values are cut, in characters.
+/// The maximum number of characters of a value that a report shows.
 const SHOWN_MAX: usize = 300;
 
 /// The answer to one call, with all messages of a stream.
@@ -82,7 +82,7 @@ fn shortened(text: &str, max: usize) -> String {
 /// A field in which two answers differ; `None` where it is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Like `[0].kvs[2].lease` or `status`.
+    /// The path of the field, like `[0].kvs[2].lease` or `status`.
     pub path: String,
     pub a: Option<String>,
     pub b: Option<String>,
@@ -111,7 +111,7 @@ pub fn differences(a: &Answer, b: &Answer) -> Vec<Difference> {
             a: Some(a.status_text()),
             b: Some(b.status_text()),
         });
-        // Any difference in the messages follows from it.
+        // With different statuses, differences of the messages say nothing more.
         return found;
     }
     if a.http != b.http {

@@ -8,12 +8,12 @@ use super::mismatch::Mismatch;
 use super::step::Token;
 use crate::etcd::{Release, path};
 
-/// Applies to one method and the fields that `applies` accepts.
+/// An accepted difference in the answers to one method, in the fields that `applies` accepts.
 pub struct KnownDifference {
     pub name: &'static str,
     /// The first release without the difference.
     before: Option<Release>,
-    /// `*` for any method.
+    /// The path of the method, or `*` for any.
     method: &'static str,
     applies: fn(&Mismatch, &Difference) -> bool,
     pub reason: &'static str,

@@ -15,7 +15,7 @@ const ONLY_PRESENCE: &[(&str, &[&str])] = &[
 ];
 
 pub struct Normaliser {
-    /// For servers that were not started by `diff`: their cluster and member IDs differ.
+    /// Whether to hide cluster and member IDs, which differ between servers that `diff` did not start.
     pub hide_ids: bool,
 }
 
@@ -59,7 +59,7 @@ impl Normaliser {
         }
     }
 
-    /// A fresh member may need more than one election.
+    /// Hides the term in a header, since a fresh member may need more than one election.
     pub fn header(&self, message: &mut DynamicMessage) {
         let Some(header) = field_mut(message, "header").and_then(Value::as_message_mut) else { return };
         only_presence(header, "raft_term");
@@ -83,7 +83,7 @@ fn only_presence(message: &mut DynamicMessage, name: &str) {
     }
 }
 
-/// Any remaining TTL up to the granted one is as good as another.
+/// Treats all remaining TTLs up to the granted one as equal, since they depend on timing.
 fn hide_remaining_ttl(message: &mut DynamicMessage) {
     let (ttl, granted) = (field_i64(message, "TTL"), field_i64(message, "grantedTTL"));
     if (0..=granted).contains(&ttl) {
@@ -117,7 +117,7 @@ fn encoded(value: &Value) -> Vec<u8> {
     }
 }
 
-/// etcd sorts permissions by key with an unstable sort.
+/// Orders permissions with equal keys, since etcd's sort is unstable.
 fn sort_permissions(message: &mut DynamicMessage) {
     let permissions = field_mut(message, "perm").and_then(Value::as_list_mut);
     for same in permissions.into_iter().flat_map(|all| all.chunk_by_mut(|a, b| pair_key(a) == pair_key(b))) {
@@ -137,7 +137,7 @@ fn hide_token(message: &mut DynamicMessage) {
     }
 }
 
-/// The server chooses how many pairs each message has. The last message has all other fields.
+/// Joins all pairs in the last message, since the server chooses how many each message has.
 fn join_range_stream(answer: &mut Answer) {
     let mut pairs = Vec::new();
     for message in &mut answer.messages {
@@ -152,7 +152,7 @@ fn join_range_stream(answer: &mut Answer) {
     answer.messages = vec![last];
 }
 
-/// The contents of the files differ. Only the version and the presence of a digest are compared.
+/// Reduces a snapshot to its version and the presence of a digest, since the files of two servers differ.
 fn join_snapshot(answer: &mut Answer) {
     let Some(mut last) = answer.messages.pop() else { return };
     let blob = last.get_field_by_name("blob").and_then(|value| value.as_bytes().map(|bytes| bytes.len()));
@@ -217,7 +217,7 @@ fn keep_only_sort_field(pair: &mut Value, target: i32) {
     }
 }
 
-/// Does the same for ranges in the branch of a transaction that ran.
+/// Applies [`sort_equal_pairs`] to the ranges in the branch of a transaction that ran.
 fn sort_txn_ranges(request: Option<&DynamicMessage>, message: &mut DynamicMessage) {
     let Some(request) = request else { return };
     let succeeded = message.get_field_by_name("succeeded").and_then(|value| value.as_bool()).unwrap_or(false);

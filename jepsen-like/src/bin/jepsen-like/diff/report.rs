@@ -8,7 +8,7 @@ use super::mismatch::Mismatch;
 use super::step::Step;
 use crate::etcd::Release;
 
-/// Only the last steps are shown.
+/// The maximum number of steps that a report shows; earlier ones are left out.
 const STEPS_MAX: usize = 40;
 /// Messages shown of one answer, besides the last one.
 const MESSAGES_MAX: usize = 6;
@@ -70,7 +70,7 @@ impl Summary {
         }
     }
 
-    /// `release` is the older one of the two servers.
+    /// The table of all calls. `release` is the older one of the two servers.
     pub fn text(&self, kinds: &BTreeMap<String, u64>, release: Release, took: Duration) -> String {
         let mut lines = vec![format!(
             "{:44} {:>9} {:>9} {:>13} {:>9}",

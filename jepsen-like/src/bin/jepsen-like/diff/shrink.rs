@@ -23,7 +23,7 @@ pub struct Shrunk {
     pub attempts: usize,
 }
 
-/// `attempt` runs a list of steps. Stops after about `budget`.
+/// Shrinks `steps` for about `budget`. `attempt` runs a list of steps on fresh servers.
 pub async fn shrink<E>(
     schema: &Schema,
     mut steps: Vec<Step>,
@@ -44,14 +44,14 @@ pub async fn shrink<E>(
         small.mismatch = mismatch;
         Ok(Some(candidate[..=at].to_vec()))
     };
-    // Synchronising watch streams is slow and rarely needed but at the end.
+    // Synchronising watch streams is slow and mostly needed only at the end, so these steps go first.
     if let Some((last, before)) = steps.split_last() {
         let is_sync = |step: &&Step| matches!(step.action, Action::SyncWatches);
         let candidate: Vec<Step> =
             before.iter().filter(|step| !is_sync(step)).chain([last]).cloned().collect();
         steps = try_it(&candidate, &mut small).await?.unwrap_or(steps);
     }
-    // Long runs of steps first, then single ones. The last step shows the mismatch and stays.
+    // Remove long runs of steps first, then single ones. The last step shows the mismatch and stays.
     let mut length = (steps.len() / 2).max(1);
     loop {
         let mut from = 0;
@@ -69,7 +69,7 @@ pub async fn shrink<E>(
         }
         length = (length / 2).max(1);
     }
-    // Then parts of requests, from the last step back.
+    // Then remove parts of requests, from the last step back.
     if steps.len() <= SIMPLIFIED_MAX {
         for at in (0..steps.len()).rev() {
             let mut choice = 0;

@@ -13,7 +13,7 @@ pub struct Caller {
     /// Metadata besides the token.
     pub metadata: Vec<(&'static str, &'static str)>,
     pub token: Token,
-    /// Through the JSON gateway, if it has a path for the method.
+    /// Whether the call goes through the JSON gateway, if that has a path for the method.
     pub gateway: bool,
 }
 

@@ -103,7 +103,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub type Stream = TokioIo<Box<dyn Duplex>>;
 
-/// The names of protocols in TLS.
+/// The ALPN names of the protocols.
 pub const HTTP1: &str = "http/1.1";
 const HTTP2: &str = "h2";
 
@@ -117,7 +117,7 @@ impl Address {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.authority)
     }
 
-    /// Opens a connection for a protocol, which only TLS servers are told.
+    /// Opens a connection. With TLS, `protocol` is offered by ALPN.
     pub async fn dial(&self, protocol: &str) -> std::io::Result<Stream> {
         let socket = TcpStream::connect(&self.authority).await?;
         socket.set_nodelay(true)?;

@@ -19,7 +19,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub enum Received {
     Message(Bytes),
-    /// `None`: the stream ended without an error.
+    /// The end of the stream, with its error if there is one.
     End(Option<Status>),
 }
 
@@ -166,7 +166,7 @@ fn with_metadata<T>(mut request: Request<T>, metadata: &Metadata) -> Result<Requ
     Ok(request)
 }
 
-/// Passes bytes through.
+/// A codec that passes bytes through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Raw;
 

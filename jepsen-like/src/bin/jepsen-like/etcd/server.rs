@@ -205,7 +205,7 @@ pub async fn http_get(address: &Address, path: &str) -> std::io::Result<String> 
     Ok(answer)
 }
 
-/// A member reports the cluster version only after it has committed it, so no write of its own follows.
+/// Whether the member reports the cluster version. It has committed it then, so no write of its own follows.
 async fn is_ready(address: &Address) -> bool {
     let answer = tokio::time::timeout(Duration::from_secs(1), http_get(address, "/version")).await;
     answer

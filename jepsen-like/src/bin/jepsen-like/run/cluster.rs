@@ -14,9 +14,9 @@ use crate::util::at_path;
 
 /// A member that does not stop within this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Attempts to start a member owner port another process has taken.
+/// Attempts to start a member whose port another process has taken.
 const STARTS_MAX: u32 = 5;
-/// etcd's log line for that case.
+/// The text in etcd's log when a port is taken.
 pub const PORT_TAKEN: &str = "address already in use";
 /// The folder for the members' recordings.
 pub const RECORDINGS: &str = "recordings";
@@ -35,7 +35,7 @@ pub struct Cluster {
 pub struct Settings<'a> {
     /// Folders for the data of some members.
     pub disks: &'a [(usize, PathBuf)],
-    /// With them, the members demand certificates of clients and peers.
+    /// Certificates for mutual TLS with clients and peers.
     pub certificates: Option<Certificates>,
     /// The ports that members tell clients, if they are not those of the links.
     pub advertised: &'a [u16],
@@ -168,7 +168,7 @@ impl Cluster {
         self.start_with(member, &[]).await
     }
 
-    /// Does the same with additional environment variables.
+    /// Like [`Cluster::start_member`], with additional environment variables.
     pub async fn start_with(&mut self, member: usize, environment: &[(&str, String)]) -> Result<(), String> {
         let mut tries = 1;
         loop {

@@ -48,7 +48,7 @@ pub struct LinkTable {
 }
 
 impl LinkTable {
-    /// Sets one direction.
+    /// Sets the state of the link in one direction.
     pub fn set(&mut self, from: Endpoint, to: Endpoint, link: Link) {
         self.links.push((from, to, link));
     }

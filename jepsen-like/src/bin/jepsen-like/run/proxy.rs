@@ -16,7 +16,7 @@ pub struct GrpcProxy {
 }
 
 impl GrpcProxy {
-    /// Starts it, without waiting until it serves. The log goes to `folder`.
+    /// Starts the proxy, without waiting until it serves. Its log goes to `folder`.
     pub fn start(program: &Path, folder: &Path, members: &[Address]) -> Result<GrpcProxy, String> {
         let text = |error: std::io::Error| format!("cannot start the proxy: {error}");
         let port = unused_port().map_err(text)?;
@@ -39,7 +39,7 @@ impl GrpcProxy {
         Ok(GrpcProxy { child, log: path, address: Address::new(address, None) })
     }
 
-    /// Fails if it has ended by itself, which no fault explains.
+    /// Fails if the proxy has ended by itself, which no fault explains.
     pub fn check(&mut self) -> Result<(), String> {
         match self.child.try_wait() {
             Ok(Some(status)) => {

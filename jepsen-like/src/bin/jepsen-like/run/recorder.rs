@@ -51,7 +51,7 @@ impl Recorder {
         self.0.locked().history.len()
     }
 
-    /// Takes the history. Calls without an answer stay so.
+    /// Takes the history. Calls without an answer keep their unknown outcome.
     pub fn take(&self) -> History {
         std::mem::take(&mut self.0.locked().history)
     }

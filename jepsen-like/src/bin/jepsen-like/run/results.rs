@@ -21,7 +21,7 @@ use crate::util::at_path;
 
 /// The time limit for a search in lists or sets.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
-/// Operations around a violation that the report shows.
+/// The number of operations around a violation that the report shows.
 const NEIGHBOURS: usize = 30;
 /// Violations shown of one rule. A broken member usually violates it again and again.
 const FINDINGS_MAX: usize = 5;

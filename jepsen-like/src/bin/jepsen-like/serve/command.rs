@@ -46,7 +46,7 @@ async fn end(child: &mut Child, has_group: bool) -> std::io::Result<ExitStatus> 
     let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).filter(|_| has_group);
     let send = |signal| {
         if let Some(group) = group {
-            // It may have ended by now.
+            // The command may have ended by now.
             kill_process_group(group, signal).ok();
         }
     };

@@ -28,7 +28,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The name of the option's value.
+    /// The fault's name in `--faults` and in reports.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Leader => "leader",
@@ -77,7 +77,7 @@ const RENEWAL: Odds = &[(Fault::Lease, 40), (Fault::Reset, 10)];
 
 /// A watch loses its connection or its history after at most this many events.
 const EVENTS_MAX: u64 = 6;
-/// Applications would wait too long for the end of a longer lease.
+/// The longest TTL, in seconds, of a lease that a fault lets expire. Applications would wait too long for others.
 const TTL_MAX: i64 = 20;
 
 pub struct Faults {
@@ -152,7 +152,7 @@ impl Faults {
         self.holders.push((client, lease));
     }
 
-    /// Forgets what a client holds, or the holder of a lease.
+    /// Forgets the lock of `lease`, or without one all locks of `client`.
     pub fn released(&mut self, client: usize, lease: Option<i64>) {
         match lease {
             Some(lease) => self.holders.retain(|(_, held)| *held != lease),
@@ -192,7 +192,7 @@ impl Faults {
         }
     }
 
-    /// Draws one of the faults. Those that are turned off leave the others as they are.
+    /// Draws one of the faults. Turning one off does not change when the others are drawn.
     fn choose(&self, rng: &mut Rng, odds: Odds) -> Option<Fault> {
         let mut at = rng.below(1_000);
         for (fault, chance) in odds {

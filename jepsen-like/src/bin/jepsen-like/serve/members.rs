@@ -45,7 +45,7 @@ pub async fn start(
     Ok((cluster, members))
 }
 
-/// A member that has ended by itself. No fault explains that.
+/// Describes the first member that has ended by itself, which no fault explains.
 pub fn ended(cluster: &mut Cluster) -> Option<String> {
     (0..cluster.len()).find_map(|member| {
         let status = cluster.ended(member)?;

@@ -10,7 +10,7 @@ use detcd_proto::{
 use super::record::{Answer, Change, Edit, Pair, Put, Request, Span, Write, shown};
 use crate::etcd::path;
 
-/// A unary request whose meaning the judge knows, or at least its name.
+/// A unary request whose meaning the checkers know, or at least its name.
 #[derive(Clone, Debug)]
 pub enum KnownRequest {
     Range(pb::RangeRequest),
@@ -234,7 +234,7 @@ fn add_txn(txn: &pb::TxnRequest, write: &mut Write) {
             && match one.target_union {
                 Some(CreateRevision(revision)) => revision == 0,
                 Some(Version(version)) => version == 0,
-                // Zero is not sent.
+                // A client may leave out a value of zero.
                 None => one.target <= compare::CompareTarget::Create as i32,
                 _ => false,
             }

@@ -1,4 +1,4 @@
-//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and a judge says
+//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and checkers say
 //! what the application did wrong.
 
 mod checkers;

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use super::checkers::{Evidence, Finding};
 use super::record::{Record, Time};
 
-/// Longer lists make browsers slow. The page says how much it leaves out.
+/// The maximum number of rows in a table, since more make browsers slow. The page says how many it leaves out.
 const ROWS_MAX: usize = 5_000;
 
 pub fn page(facts: &str, findings: &[Finding], record: &Record) -> String {

@@ -1,4 +1,4 @@
-//! The record of a session: each request, what the member answered, and what the application was told. The judge reads
+//! The record of a session: each request, what the member answered, and what the application was told. The checkers read
 //! nothing else.
 
 use std::collections::BTreeSet;
@@ -141,7 +141,7 @@ pub struct Call {
     pub text: String,
     /// The member's answer, even if the application never got it.
     pub answer: Option<Answer>,
-    /// `None` if the connection broke, or if the application gave up.
+    /// The result that reached the application, with its time. `None` if the connection broke or the application gave up.
     pub told: Option<(Time, Delivered)>,
 }
 
@@ -201,7 +201,7 @@ pub struct Watch {
     pub start: i64,
     /// Whether some events are filtered out.
     pub is_filtered: bool,
-    /// The revision at which the member began it.
+    /// The revision at which the member created the watch.
     pub created: Option<i64>,
     /// All events up to this revision were delivered.
     pub received: i64,

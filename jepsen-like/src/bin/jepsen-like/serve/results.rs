@@ -15,10 +15,10 @@ use crate::util::at_path;
 /// The files of a report.
 pub const FILES: [&str; 4] = ["report.html", "junit.xml", "record.txt", "findings.json"];
 
-/// Findings of one rule in the summary. The page has all.
+/// The maximum number of findings of one rule in the summary. The page has all.
 const SHOWN_MAX: usize = 3;
 
-/// Judges the record and writes all files. Returns the number of findings.
+/// Checks the record and writes all files. Returns the number of findings.
 pub fn report(folder: &Path, facts: &str, record: &Record) -> Result<usize, String> {
     let findings = check(record);
     let write = |name: &str, text: &str| {

@@ -11,9 +11,9 @@ use super::members::Members;
 use super::record::{Answer, Call, Delivered, Injected, Record, Request, Time};
 use crate::util::Locked as _;
 
-/// A lease that does not end within this time is renewed by others.
+/// The longest wait for a lease to expire. One that lasts longer is renewed by another client.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-/// An application counts a lease's time from its last answer, so its own clock says a little later that the lease has ended.
+/// The wait after a lease has expired. An application counts the TTL from its last answer, so it notices the end later.
 const MARGIN: Duration = Duration::from_millis(1_300);
 
 pub struct Session {
@@ -88,7 +88,7 @@ impl Session {
         }
     }
 
-    /// Notes what the application hears now.
+    /// Notes the result that the application receives now.
     pub fn told(&self, call: usize, told: Delivered) {
         let at = self.now();
         self.record().calls[call].told = Some((at, told));

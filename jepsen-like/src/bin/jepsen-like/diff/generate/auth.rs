@@ -16,7 +16,7 @@ const USERS: [&str; 5] = ["root", "u1", "u2", "u3", ""];
 const ROLES: [&str; 5] = ["root", "r1", "r2", "r3", ""];
 const PASSWORDS: [&str; 3] = ["secret", "", "other"];
 
-/// For watches that are closed at once. An open stream would have to be synchronised, which needs write permission.
+/// The stream of watches that are closed at once. Synchronising an open one would need write permission.
 const STREAM: u8 = 100;
 
 pub fn manage(rng: &mut WorkloadRng) -> Step {

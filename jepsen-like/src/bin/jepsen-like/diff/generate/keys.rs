@@ -48,7 +48,7 @@ const ENDS: &[&[u8]] = &[
     b"zz",
 ];
 
-/// Most values are shorter.
+/// The maximum length of most values.
 const USUAL_BYTES: u64 = 24;
 
 /// Draws the parts of requests.

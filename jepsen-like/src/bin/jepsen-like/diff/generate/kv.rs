@@ -29,7 +29,7 @@ pub fn step(rng: &mut WorkloadRng, leases: &[i64]) -> Vec<Step> {
     }
 }
 
-/// Answers of ranges in transactions are not sorted before the comparison, so their order must be certain.
+/// Whether a range is a request of its own. Before 3.6, etcd handles sort options differently in transactions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Nesting {
     Alone,
@@ -194,7 +194,7 @@ fn ops(txn: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
     txn.success.iter().chain(&txn.failure)
 }
 
-/// About the maximum number of operations of a transaction.
+/// A transaction with about the maximum number of operations.
 fn txn_of_maximum_size(rng: &mut WorkloadRng) -> pb::TxnRequest {
     let count = rng.pick(&[126, 127, 128, 129, 200]);
     let read = pb::RangeRequest { key: Bytes::from_static(b"a"), ..Default::default() };

@@ -7,7 +7,7 @@ use super::WorkloadRng;
 use crate::diff::step::{Action, Step};
 use crate::etcd::{encoded, path};
 
-/// IDs that the server chooses are much larger.
+/// The IDs of long leases. Those that the server chooses are much larger.
 pub const LEASES: [i64; 6] = [1, 2, 3, 4, 5, -7];
 const SHORT: i64 = 50;
 const UNKNOWN: [i64; 4] = [404, -404, i64::MAX, i64::MIN];

@@ -8,7 +8,7 @@ use crate::diff::relative_revision::newest;
 use crate::diff::step::{Action, Step};
 use crate::etcd::{encoded, path};
 
-/// Other keys must not start with one of these names: they would join the queue.
+/// Names of locks and elections. No other key may start with one of them: it would join the queue.
 const NAMES: [&str; 4] = ["lock", "x", "a/b", ""];
 const VALUES: [&str; 4] = ["", "v", "w", "a longer value"];
 const FIRST: i64 = 201;

@@ -9,7 +9,7 @@ use crate::diff::relative_revision::{compacted, newest};
 use crate::diff::step::{Action, Step};
 
 const STREAMS: u64 = 4;
-/// For a stream with a single watcher.
+/// The number of the stream that has a single watcher.
 const ALONE: u8 = 101;
 
 pub fn step(rng: &mut WorkloadRng) -> Vec<Step> {

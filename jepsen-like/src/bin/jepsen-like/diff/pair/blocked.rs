@@ -44,7 +44,7 @@ impl BlockedCall {
     }
 }
 
-/// The same call to both servers.
+/// A call that is blocked on both servers.
 pub struct BlockedPair {
     pub calls: [BlockedCall; 2],
     pub request: Option<DynamicMessage>,

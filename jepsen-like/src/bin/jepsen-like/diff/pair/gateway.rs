@@ -21,7 +21,7 @@ struct Reply {
 }
 
 impl ServerPair<'_> {
-    /// `None` if the gateway has no path for the method.
+    /// Makes a call through both gateways. Returns `None` if they have no path for the method.
     pub(super) async fn ask_gateway(
         &mut self,
         caller: &Caller,

@@ -38,7 +38,7 @@ impl ServerPair<'_> {
             {
                 (Some(Awaited::Progress), 0)
             }
-            // Servers before 3.5.9 answer even so.
+            // Only servers before 3.5.9 answer while a watcher is behind, so the request is not sent.
             Some(RequestUnion::ProgressRequest(_)) => return Outcome::Same,
             None => (None, 0),
         };

@@ -1,7 +1,7 @@
 //! Leases: [`lease::Leases`], by the clock of this program.
 //!
 //! The end of a lease is the deletion of its key, at the time when a watcher is told of it. Both delays favour the
-//! member. That every lease ends is checked once all faults are over (`closing`), however long that takes a busy
+//! member. That every lease ends is checked once all faults are over (`final_checks`), however long that takes a busy
 //! machine.
 
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use detcd_jepsen_like::check::lease::{self, Early};
 
 use crate::util::Locked as _;
 
-/// Times are in microseconds, as the history has them.
+/// The leases of a run. Times are in microseconds, as in the history.
 #[derive(Clone, Default)]
 pub struct Leases(Arc<Mutex<lease::Leases>>);
 

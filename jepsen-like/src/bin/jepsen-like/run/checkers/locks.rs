@@ -30,7 +30,7 @@ impl Grants {
         self.0.locked().len()
     }
 
-    /// Returns the last revision up to which every one was seen. Grants behind it are not checked.
+    /// Checks all grants up to the first revision that no watcher saw. Returns the last revision before it.
     pub fn check(&self, made: &Made) -> Result<i64, String> {
         let granted = self.0.locked();
         let (violations, known) = lock::check(made, KEYS, &granted);

@@ -46,7 +46,7 @@ pub struct Finding {
 }
 
 impl Observations {
-    /// Keeps an error.
+    /// Records an error as a violation of `rule`.
     pub fn note(&self, rule: &'static str, result: Result<(), String>) {
         if let Err(text) = result {
             self.findings.locked().push(Finding { rule, text });

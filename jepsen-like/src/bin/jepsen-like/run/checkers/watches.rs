@@ -1,6 +1,6 @@
-//! Watches: [`watch::Heard`] for every watcher.
+//! Checks the events of every watcher, by [`watch::Heard`].
 //!
-//! Two witnesses tell what the store made: the watchers of all keys at all members together, and the answered writes.
+//! The store's changes are known from two sources: the watchers of all keys at all members, and the answered writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -16,14 +16,14 @@ use crate::util::Locked as _;
 
 /// A watcher of all keys with a prefix, and everything that it was told over all its streams.
 pub struct Watcher {
-    /// For people.
+    /// The name in reports.
     pub name: String,
     pub prefix: String,
     prev_kv: bool,
     received: watch::Heard,
-    /// It was told what cannot be, and has lost its place; nothing more is asked of it.
+    /// Whether the watcher received an impossible reply. Its position is unknown then, so it is checked no further.
     is_lost: bool,
-    /// It has ended; what it was told is checked all the same.
+    /// Whether the watcher has ended. Its events are still checked.
     is_over: bool,
 }
 
@@ -47,7 +47,7 @@ impl Watcher {
         past
     }
 
-    /// Opens a stream that goes on where the last one ended.
+    /// The request for a new stream, which continues where the last one ended.
     pub fn request(&mut self) -> pb::WatchCreateRequest {
         pb::WatchCreateRequest {
             key: if self.prefix.is_empty() { vec![0].into() } else { self.prefix.clone().into() },
@@ -71,7 +71,7 @@ impl Watcher {
         })
     }
 
-    /// The number of events that it was told.
+    /// The number of events that the watcher received.
     pub fn events(&self) -> usize {
         self.received.events().values().map(Vec::len).sum()
     }
@@ -183,7 +183,7 @@ impl Watches {
         }
     }
 
-    /// Compares what each watcher was told with what was made.
+    /// Compares the events of each watcher with the store's changes.
     pub fn check(&self, made: &Made, history: &History) -> Result<(), String> {
         let answered: Vec<Written> = history.ops().iter().flat_map(written).collect();
         let found =

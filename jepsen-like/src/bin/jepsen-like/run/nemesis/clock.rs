@@ -31,7 +31,7 @@ pub fn environment(library: &Path, seconds: i64) -> [(&'static str, String); 3] 
     [
         ("LD_PRELOAD", library.display().to_string()),
         ("FAKETIME", format!("{seconds:+}s")),
-        // The monotonic clock stays right.
+        // Only the wall clock is faked.
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
     ]
 }

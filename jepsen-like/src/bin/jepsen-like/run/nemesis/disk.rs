@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::util::at_path;
 
-/// Enough for a member with its preallocated segments.
+/// Mount options. The size is enough for a member with its preallocated segments.
 const SIZE: &str = "size=512m,mode=0700";
 
 /// A tmpfs that is unmounted when this is dropped.
@@ -15,7 +15,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// The error says why it cannot be mounted.
+    /// Mounts a tmpfs at `folder`.
     pub fn new(folder: PathBuf) -> Result<Mount, String> {
         std::fs::create_dir_all(&folder).map_err(at_path(&folder))?;
         let mut mount = Command::new("mount");
@@ -81,7 +81,7 @@ pub fn fill(folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Frees the space.
+/// Frees the space that [`fill`] took.
 pub fn free(folder: &Path) -> Result<(), String> {
     let path = filler(folder);
     std::fs::remove_file(&path).map_err(at_path(&path))

@@ -35,7 +35,7 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Injects a fault for as long as it duration, and waits until the cluster has recovered. An error is not a violation:
+    /// Injects a fault for its duration, and waits until the cluster has recovered. An error is not a violation:
     /// this program or the machine has failed.
     pub async fn inject(&mut self, fault: &Fault) -> Result<(), String> {
         let from = self.client.context.recorder.now();
@@ -74,7 +74,7 @@ impl FaultInjector {
         members.iter().map(|member| self.cluster.name(*member)).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns details for the report.
+    /// Injects a fault and waits for its end. Returns details for the report.
     async fn execute(&mut self, fault: &Fault, leader: usize) -> Result<String, String> {
         let members = self.cluster.len();
         match fault {

@@ -74,7 +74,7 @@ pub fn everywhere(members: usize, link: Link) -> LinkTable {
     links
 }
 
-/// Between the clients and one member, in both directions.
+/// The same link state between the clients and one member, in both directions.
 pub fn clients(member: usize, link: Link) -> LinkTable {
     let mut links = LinkTable::default();
     links.set(Endpoint::Clients, Endpoint::Member(member), link);

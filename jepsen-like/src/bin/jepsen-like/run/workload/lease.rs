@@ -9,7 +9,7 @@ use super::super::checkers::Observations;
 use super::{Client, Workload};
 use crate::etcd::{Metadata, Received, encoded, path};
 
-/// In seconds. etcd's minimum is one and a half election timeouts.
+/// The range of TTLs, in seconds. etcd's minimum is one and a half election timeouts.
 const TTL: (i64, i64) = (2, 6);
 
 pub async fn work(mut client: Client, observations: Observations) {

@@ -48,7 +48,7 @@ fn compare(client: &mut Client, newest: i64) -> Compare {
     }
 }
 
-/// etcd rejects a transaction that changes a key twice.
+/// Random operations that change each key at most once, since etcd rejects other transactions.
 fn branch(client: &mut Client, writes: &mut u64) -> Vec<Request> {
     let mut changed = BTreeSet::new();
     let mut requests = Vec::new();

@@ -1,4 +1,4 @@
-//! A lease that was left to run out.
+//! Finds leases that the application let expire while it still needed their keys.
 //!
 //! A lease that is never renewed is a time limit, which is a common use, even if the application revokes it in the end.
 //! So the application must have shown that it counts on the lease: it renewed it.

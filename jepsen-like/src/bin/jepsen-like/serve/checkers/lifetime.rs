@@ -7,11 +7,11 @@ use crate::serve::record::{Record, Request, SECOND, Time};
 #[derive(Clone, Debug)]
 pub struct Lifetime {
     pub ttl: i64,
-    /// The call that granted it.
+    /// The call that granted the lease.
     pub grant: usize,
     /// The end, unless the application ended it before: the last answer's TTL is over, or an answer says that it has ended.
     pub end: Time,
-    /// The answer that says so.
+    /// The time of the first answer that says that the lease has ended.
     pub told_ended: Option<Time>,
     pub revoked: Option<Time>,
 }

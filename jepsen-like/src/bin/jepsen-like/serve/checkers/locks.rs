@@ -1,4 +1,4 @@
-//! A write after the writer's lock was lost.
+//! Finds writes after the writer's lock was lost.
 //!
 //! The record does not say which writes a lock protects. A key counts as protected if it is written under the lock only,
 //! except for one write before the first holder. The writer is the former holder if it releases the lock later, or if it
@@ -170,7 +170,7 @@ fn queue(key: &Bytes, lease: i64) -> Option<Bytes> {
     (!name.is_empty()).then(|| key.slice(..name.len()))
 }
 
-/// The time at which a client hears that no older key is in the queue.
+/// The time at which a client learns that no older key is in the queue.
 fn first_in_queue(record: &Record, call: usize, key: &Bytes, revision: i64) -> Option<Time> {
     record.calls[call..].iter().find_map(|later| match (&later.request, later.received()) {
         (Request::Read { span, created_max, .. }, Some((at, answer)))

@@ -1,6 +1,6 @@
 //! Finds mistakes of an application in the record of a session, by what the application was told.
 //!
-//! The rules prefer silence to a wrong accusation: each asks for proof that the application could have known, and that
+//! The rules avoid false positives: each needs proof that the application could have known, and that
 //! something was lost, doubled or overwritten.
 
 mod leases;

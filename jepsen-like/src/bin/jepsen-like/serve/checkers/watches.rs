@@ -1,4 +1,4 @@
-//! An event that was never asked for again after a compaction or a broken watch.
+//! Finds events that were never asked for again after a compaction or a broken watch.
 //!
 //! An event counts as asked for if a later watch begins before it, or if a read after the break returns a later revision.
 //! Reads long after the break are something else, such as a test's last check, unless the application polls.
@@ -12,7 +12,7 @@ const COMPACTED: &str = "After a compaction, read the whole range again, take th
 const BROKEN: &str = "After an error, watch again from the last revision that you received + 1. A watch without a start \
     revision begins now, and skips what happened in between.";
 
-/// An application has this long to ask again before the silence counts.
+/// An application has this long to ask for an event again before it counts as missed.
 const GRACE: Time = 2 * SECOND;
 /// A failed attempt to read counts if it is one of the last requests: faults may have delayed the next one.
 const PATIENCE: Time = 5 * SECOND;

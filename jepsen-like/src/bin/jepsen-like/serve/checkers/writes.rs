@@ -1,4 +1,4 @@
-//! A retry that doubled a write: the first one had been applied, its answer was lost, and no comparison guarded the second.
+//! Finds retries that doubled a write: the first was applied, its answer was lost, and no comparison guarded the second.
 
 use bytes::Bytes;
 
@@ -10,9 +10,9 @@ const ADVICE: &str = "An error such as a timeout or a lost connection says nothi
     transaction that compares the key's modification revision with the one you read before the first attempt, or that \
     requires an ID of the operation to be absent. If the comparison fails, read: the first attempt may have succeeded.";
 
-/// A later write is not a retry.
+/// The longest time between a write and its retry.
 const RETRY_MAX: Time = 60 * SECOND;
-/// Writes that an application repeats after success, too, are its habit, and no retries.
+/// A write that succeeds this often is one that the application repeats on purpose, not a retry.
 const HABIT: usize = 2;
 
 pub fn check(record: &Record) -> Vec<Finding> {
@@ -117,7 +117,7 @@ fn overwritten<'r>(record: &'r Record, first: usize, retry: usize, write: &Write
     keys.find(|key| write.edits.iter().any(|edit| edit.span.contains(key)))
 }
 
-/// Whether the application made such writes again after it had heard of their success.
+/// Whether the application repeated such writes after it had learned of their success.
 fn is_habit(record: &Record, is_same: impl Fn(&Write) -> bool) -> bool {
     let received = record.calls.iter().filter(|call| call.received().is_some());
     let mut same = received.filter(|call| matches!(&call.request, Request::Write(write) if is_same(write)));

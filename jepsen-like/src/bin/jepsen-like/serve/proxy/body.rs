@@ -16,7 +16,7 @@ pub type Sender = mpsc::Sender<Item>;
 const WAITING_MAX: usize = 16;
 
 pub enum Body {
-    /// With it, the headers end the stream. gRPC sends errors like this.
+    /// No body: the headers end the stream. gRPC sends errors like this.
     Empty,
     Frames(mpsc::Receiver<Item>),
     /// A body that is passed on unread.

@@ -26,7 +26,7 @@ pub async fn serve(
     body: Incoming,
 ) -> Result<Response<Body>, BoxError> {
     let method = head.uri.path().to_owned();
-    // An unknown method may be a stream. Any message can be empty, so a method that does not decode nothing is unknown.
+    // An unknown method may be a stream, so it passes unread. Every known method accepts an empty message.
     if KnownRequest::decode(&method, Bytes::new()).is_none() {
         return Ok(client.forward(head, Body::Unread(body)).await?.map(Body::Unread));
     }

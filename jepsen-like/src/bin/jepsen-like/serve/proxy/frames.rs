@@ -5,7 +5,7 @@ use std::io::Read as _;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 
-/// A flag for compression, and the length.
+/// The size of a message's prefix: a flag for compression, and the length.
 const PREFIX_BYTES: usize = 5;
 
 /// A message with its prefix, as it was sent.

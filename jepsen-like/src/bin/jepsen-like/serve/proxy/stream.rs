@@ -10,7 +10,7 @@ use super::body::{Body, BoxError, Sender};
 use super::frames::{Message, Splitter};
 use super::{Client, status};
 
-/// Decides about the messages of a call.
+/// Records the messages of a streaming call, and passes them on or holds them back.
 pub trait Conversation: Send + Sync + 'static {
     /// Handles a message of the application.
     fn asked(self: &Arc<Self>, message: Message, to_member: &Sender) -> impl Future<Output = ()> + Send;

@@ -43,15 +43,15 @@ struct Open {
     /// The number of the watch in the record.
     watch: usize,
     events: u64,
-    /// Its fault, and the number of events before.
+    /// The watch's fault, and the number of events that are delivered before it.
     fault: Option<(Fault, u64)>,
     /// Answers that are held back.
     held: Option<Vec<Message>>,
-    /// Whether the proxy has ended it.
+    /// Whether the proxy has ended the watch.
     is_over: bool,
 }
 
-/// The fate of a member's answer.
+/// How the proxy handles an answer of the member.
 enum Handling {
     Pass,
     Keep,
@@ -151,7 +151,7 @@ impl Watches {
             return Handling::Pass;
         }
         if answer.watch_id < 0 {
-            // Progress of all watches: not while events of one are held back.
+            // A progress notification concerns all watches, so it is dropped while events of one are held back.
             return if state.open.values().any(|open| open.held.is_some()) {
                 Handling::Keep
             } else {
@@ -211,7 +211,7 @@ impl Watches {
             }
             if answer.canceled {
                 let end = match answer.compact_revision {
-                    // The member refused to begin it.
+                    // The member refused to create the watch.
                     0 if answer.created => WatchEnd::Closed,
                     0 => WatchEnd::Broken(answer.cancel_reason.clone()),
                     compacted => WatchEnd::Compacted(compacted),
