@@ -9,25 +9,12 @@ use detcd_proto::{authpb, etcdserverpb as pb};
 
 pub use detcd_proto::authpb::permission::Type as PermissionType;
 
-/// Sends a request whose response has a header and nothing else.
-macro_rules! acknowledged {
-    ($client:ident.$call:ident($request:expr) -> $response:ident) => {{
-        let request = $request;
-        let response = $client.channel.call(move |node| async move { node.$call(request).await }).await?;
-        Ok($response { header: response.header.map(ResponseHeader::new) })
-    }};
-}
-
 #[derive(Clone)]
 pub struct AuthClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl AuthClient {
-    pub(crate) fn new(channel: Channel) -> AuthClient {
-        AuthClient { channel }
-    }
-
     pub async fn auth_enable(&mut self) -> Result<AuthEnableResponse> {
         acknowledged!(self.auth_enable(pb::AuthEnableRequest {}) -> AuthEnableResponse)
     }

@@ -99,7 +99,7 @@ impl Client {
     }
 
     pub fn kv_client(&self) -> KvClient {
-        KvClient::new(self.channel.clone())
+        KvClient { channel: self.channel.clone() }
     }
 
     pub fn watch_client(&self) -> WatchClient {
@@ -111,15 +111,15 @@ impl Client {
     }
 
     pub fn lock_client(&self) -> LockClient {
-        LockClient::new(self.channel.clone())
+        LockClient { channel: self.channel.clone() }
     }
 
     pub fn election_client(&self) -> ElectionClient {
-        ElectionClient::new(self.channel.clone())
+        ElectionClient { channel: self.channel.clone() }
     }
 
     pub fn auth_client(&self) -> AuthClient {
-        AuthClient::new(self.channel.clone())
+        AuthClient { channel: self.channel.clone() }
     }
 
     pub fn cluster_client(&self) -> ClusterClient {
@@ -127,7 +127,7 @@ impl Client {
     }
 
     pub fn maintenance_client(&self) -> MaintenanceClient {
-        MaintenanceClient::new(self.channel.clone())
+        MaintenanceClient { channel: self.channel.clone() }
     }
 
     forwarded! { kv_client:

@@ -19,14 +19,10 @@ use std::{
 
 #[derive(Clone)]
 pub struct ElectionClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl ElectionClient {
-    pub(crate) fn new(channel: Channel) -> ElectionClient {
-        ElectionClient { channel }
-    }
-
     /// Waits until the caller is elected. It leads for as long as the returned key exists, which ends with the lease.
     pub async fn campaign(
         &mut self,
@@ -50,8 +46,7 @@ impl ElectionClient {
     ) -> Result<ProclaimResponse> {
         let leader = options.unwrap_or_default().leader.map(|leader| leader.0);
         let request = pb::ProclaimRequest { leader, value: bytes(value) };
-        let response = self.channel.call(|node| async move { node.proclaim(request).await }).await?;
-        Ok(ProclaimResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.proclaim(request) -> ProclaimResponse)
     }
 
     /// The key and value of the current leader.
@@ -74,8 +69,7 @@ impl ElectionClient {
     pub async fn resign(&mut self, option: Option<ResignOptions>) -> Result<ResignResponse> {
         let leader = option.unwrap_or_default().leader.map(|leader| leader.0);
         let request = pb::ResignRequest { leader };
-        let response = self.channel.call(|node| async move { node.resign(request).await }).await?;
-        Ok(ResignResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.resign(request) -> ResignResponse)
     }
 }
 

@@ -13,14 +13,10 @@ pub use detcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 #[derive(Clone)]
 pub struct KvClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl KvClient {
-    pub(crate) fn new(channel: Channel) -> KvClient {
-        KvClient { channel }
-    }
-
     /// Has no effect: the simulated network has no limit of its own.
     pub fn max_decoding_message_size(self, _limit: usize) -> Self {
         self
@@ -66,8 +62,7 @@ impl KvClient {
     ) -> Result<CompactionResponse> {
         let physical = options.unwrap_or_default().physical;
         let request = pb::CompactionRequest { revision, physical };
-        let response = self.channel.call(move |node| async move { node.compact(request).await }).await?;
-        Ok(CompactionResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.compact(request) -> CompactionResponse)
     }
 
     pub async fn txn(&mut self, txn: Txn) -> Result<TxnResponse> {

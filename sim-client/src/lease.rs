@@ -41,8 +41,7 @@ impl LeaseClient {
     /// Ends a lease and deletes its keys.
     pub async fn revoke(&mut self, id: i64) -> Result<LeaseRevokeResponse> {
         let request = pb::LeaseRevokeRequest { id };
-        let response = self.channel.call(move |node| async move { node.lease_revoke(request).await }).await?;
-        Ok(LeaseRevokeResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.lease_revoke(request) -> LeaseRevokeResponse)
     }
 
     /// Renews a lease, and opens a stream to renew it again. The stream stays with one member.

@@ -4,14 +4,10 @@ use detcd_proto::v3lockpb as pb;
 
 #[derive(Clone)]
 pub struct LockClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl LockClient {
-    pub(crate) fn new(channel: Channel) -> LockClient {
-        LockClient { channel }
-    }
-
     /// Waits until the caller holds the lock. It does so for as long as the returned key exists, which ends with the
     /// lease.
     pub async fn lock(
@@ -26,8 +22,7 @@ impl LockClient {
 
     pub async fn unlock(&mut self, key: impl Into<Vec<u8>>) -> Result<UnlockResponse> {
         let request = pb::UnlockRequest { key: bytes(key) };
-        let response = self.channel.call(|node| async move { node.unlock(request).await }).await?;
-        Ok(UnlockResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.unlock(request) -> UnlockResponse)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Macros for the parts of etcd-client's interface that repeat: responses, options, and calls on the whole client.
+//! Macros for the parts of etcd-client's interface that repeat: responses, options, and calls.
 
 /// Defines responses, each with a header and the listed fields. The word before a field chooses its getter: `copied`
 /// returns the value, `borrowed` returns a reference of the type after `as`, and `private` has no getter.
@@ -117,4 +117,13 @@ macro_rules! key_ranges {
             }
         }
     )*};
+}
+
+/// Sends a request whose response has a header and nothing else.
+macro_rules! acknowledged {
+    ($client:ident.$call:ident($request:expr) -> $response:ident) => {{
+        let request = $request;
+        let response = $client.channel.call(move |node| async move { node.$call(request).await }).await?;
+        Ok($response { header: response.header.map($crate::ResponseHeader::new) })
+    }};
 }

@@ -66,14 +66,10 @@ impl Member {
 
 #[derive(Clone)]
 pub struct MaintenanceClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl MaintenanceClient {
-    pub(crate) fn new(channel: Channel) -> MaintenanceClient {
-        MaintenanceClient { channel }
-    }
-
     /// The state of the member that answers.
     pub async fn status(&mut self) -> Result<StatusResponse> {
         let response = self.channel.call(|node| async move { node.status().await }).await?;
@@ -84,8 +80,7 @@ impl MaintenanceClient {
     /// Transfers the leadership. Only the leader does so; other members answer with an error.
     pub async fn move_leader(&mut self, target_id: u64) -> Result<MoveLeaderResponse> {
         let request = pb::MoveLeaderRequest { target_id };
-        let response = self.channel.call(move |node| async move { node.move_leader(request).await }).await?;
-        Ok(MoveLeaderResponse { header: response.header.map(ResponseHeader::new) })
+        acknowledged!(self.move_leader(request) -> MoveLeaderResponse)
     }
 
     /// Lists, raises or ends alarms.
