@@ -1,4 +1,4 @@
-//! Helpers for errors about files, and for mutexes.
+//! Helpers that subcommands share: errors about files, lists in flags, and mutexes.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -7,6 +7,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// For `map_err`: puts the path before the error.
 pub fn at_path<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |error| format!("{}: {error}", path.display())
+}
+
+/// Parses a flag's list of faults: `all`, `none`, or names with commas between them.
+pub fn fault_list<T: clap::ValueEnum>(text: &str) -> Result<Vec<T>, String> {
+    let one = |name: &str| T::from_str(name, false).map_err(|_| format!("{name:?} is not a fault"));
+    match text {
+        "all" => Ok(T::value_variants().to_vec()),
+        "none" => Ok(Vec::new()),
+        _ => text.split(',').map(one).collect(),
+    }
 }
 
 pub trait Locked<T> {

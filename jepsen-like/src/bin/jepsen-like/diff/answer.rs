@@ -10,7 +10,7 @@ const UNIMPLEMENTED: &str = "unimplemented:";
 const SHOWN_MAX: usize = 300;
 
 /// The answer to one call, with all messages of a stream.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
     pub messages: Vec<DynamicMessage>,
     /// The gRPC status: code and message.
@@ -20,12 +20,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub fn empty() -> Answer {
-        Answer { messages: Vec::new(), status: (0, String::new()), http: None }
-    }
-
     pub fn failed(status: &tonic::Status) -> Answer {
-        Answer { status: (i32::from(status.code()), status.message().to_owned()), ..Answer::empty() }
+        Answer { status: (i32::from(status.code()), status.message().to_owned()), ..Answer::default() }
     }
 
     pub fn is_ok(&self) -> bool {

@@ -96,37 +96,45 @@ impl Links {
 
     /// Opens a proxy for the peers or for the clients of a member.
     pub async fn proxy(&self, member: usize, for_peers: bool) -> std::io::Result<Proxy> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let port = listener.local_addr()?.port();
         let target = Arc::new(AtomicU16::new(0));
         let (table, processes, leads_to) = (self.table.subscribe(), self.processes.clone(), target.clone());
         let mut rng = Rng::new(self.seed.locked().below(u64::MAX));
-        tokio::spawn(async move {
-            loop {
-                // `accept` fails if no descriptor is free, or if the caller has already left.
-                let Ok((caller, address)) = listener.accept().await else {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                };
-                let from = if for_peers {
-                    // Unknown processes count as clients.
-                    owner(address.port(), port, &processes).map_or(Endpoint::Clients, Endpoint::Member)
-                } else {
-                    Endpoint::Clients
-                };
-                let target = leads_to.load(Ordering::Relaxed);
-                let to = Endpoint::Member(member);
-                let directions = [(from, to), (to, from)].map(|(from, to)| Direction {
-                    from,
-                    to,
-                    table: table.clone(),
-                    rng: Rng::new(rng.below(u64::MAX)),
-                });
-                tokio::spawn(forward(caller, target, directions));
-            }
-        });
+        let port = listen(move |caller, from_port, port| {
+            let from = if for_peers {
+                // Unknown processes count as clients.
+                owner(from_port, port, &processes).map_or(Endpoint::Clients, Endpoint::Member)
+            } else {
+                Endpoint::Clients
+            };
+            let target = leads_to.load(Ordering::Relaxed);
+            let to = Endpoint::Member(member);
+            let directions = [(from, to), (to, from)].map(|(from, to)| Direction {
+                from,
+                to,
+                table: table.clone(),
+                rng: Rng::new(rng.below(u64::MAX)),
+            });
+            tokio::spawn(forward(caller, target, directions));
+        })
+        .await?;
         Ok(Proxy { port, target })
     }
+}
+
+/// Opens a loopback port and returns it. `accepted` gets each connection, with the caller's port and this one.
+pub async fn listen(mut accepted: impl FnMut(TcpStream, u16, u16) + Send + 'static) -> std::io::Result<u16> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let port = listener.local_addr()?.port();
+    tokio::spawn(async move {
+        loop {
+            match listener.accept().await {
+                Ok((stream, caller)) => accepted(stream, caller.port(), port),
+                // `accept` fails if no descriptor is free, or if the caller has already left.
+                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+            }
+        }
+    });
+    Ok(port)
 }
 
 /// One direction of a connection.
@@ -237,17 +245,13 @@ mod tests {
 
     /// An echo server.
     async fn echo() -> u16 {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        tokio::spawn(async move {
-            while let Ok((mut caller, _)) = listener.accept().await {
-                tokio::spawn(async move {
-                    let (mut from, mut to) = caller.split();
-                    tokio::io::copy(&mut from, &mut to).await.ok();
-                });
-            }
-        });
-        port
+        let echo = |mut caller: TcpStream, _, _| {
+            tokio::spawn(async move {
+                let (mut from, mut to) = caller.split();
+                tokio::io::copy(&mut from, &mut to).await.ok();
+            });
+        };
+        listen(echo).await.unwrap()
     }
 
     fn table(from: Endpoint, to: Endpoint, link: Link) -> LinkTable {

@@ -6,7 +6,7 @@ mod client;
 pub mod cluster;
 mod console;
 mod final_checks;
-mod links;
+pub mod links;
 mod nemesis;
 mod proxy;
 mod recorder;
@@ -31,7 +31,7 @@ use self::recorder::Recorder;
 use self::workload::{EVERYTHING, Workload};
 use crate::etcd::{Certificates, Target, TlsArgs};
 use crate::interrupt;
-use crate::util::at_path;
+use crate::util::{at_path, fault_list};
 
 /// Runs a cluster of real processes, injects faults, and checks what its clients saw
 #[derive(Args)]
@@ -111,12 +111,7 @@ struct Nemeses {
 }
 
 fn nemeses(text: &str) -> Result<Nemeses, String> {
-    let one = |name: &str| Nemesis::from_str(name, false).map_err(|_| format!("{name:?} is not a fault"));
-    Ok(match text {
-        "all" => Nemeses { kinds: Nemesis::value_variants().to_vec(), is_all: true },
-        "none" => Nemeses { kinds: Vec::new(), is_all: false },
-        _ => Nemeses { kinds: text.split(',').map(one).collect::<Result<_, _>>()?, is_all: false },
-    })
+    Ok(Nemeses { kinds: fault_list(text)?, is_all: text == "all" })
 }
 
 pub fn members(text: &str) -> Result<usize, String> {

@@ -19,12 +19,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 
-use clap::{Args, ValueEnum as _};
+use clap::Args;
 
 use self::faults::{Fault, Faults};
 use self::session::Session;
 use crate::etcd::{Target, TlsArgs};
-use crate::util::at_path;
+use crate::util::{at_path, fault_list};
 use crate::{exit_code, interrupt, run};
 
 /// Serves a real cluster that fails, and says what your application did wrong
@@ -74,12 +74,7 @@ Exit codes: 0 nothing wrong, 1 a mistake was found, 2 nothing could run, 3 no mi
 struct Kinds(Vec<Fault>);
 
 fn kinds(text: &str) -> Result<Kinds, String> {
-    let one = |name: &str| Fault::from_str(name, false).map_err(|_| format!("{name:?} is not a fault"));
-    Ok(Kinds(match text {
-        "all" => Fault::value_variants().to_vec(),
-        "none" => Vec::new(),
-        _ => text.split(',').map(one).collect::<Result<_, _>>()?,
-    }))
+    fault_list(text).map(Kinds)
 }
 
 pub async fn run(args: &ServeArgs) -> Result<ExitCode, String> {

@@ -39,7 +39,7 @@ impl ServerPair<'_> {
             let call = post(side.server.address(), route, &metadata, body);
             match tokio::time::timeout(TIMEOUT, call).await {
                 Ok(Ok(reply)) => Ok(reply),
-                Ok(Err(error)) => Err(Answer { status: (-1, error), ..Answer::empty() }),
+                Ok(Err(error)) => Err(Answer { status: (-1, error), ..Answer::default() }),
                 Err(_) => Err(Answer::failed(&timed_out())),
             }
         };
@@ -71,7 +71,7 @@ impl Reply {
     fn answer(&self, kind: &MessageDescriptor) -> Answer {
         let malformed = |why: &str| Answer {
             status: (-1, format!("HTTP {}, {why}: {}", self.status, self.text())),
-            ..Answer::empty()
+            ..Answer::default()
         };
         let Ok(value) = serde_json::from_slice::<Value>(&self.body) else { return malformed("not JSON") };
         let http = Some(self.status);
@@ -80,11 +80,11 @@ impl Reply {
             let code = value.get("code").and_then(Value::as_i64).and_then(|code| i32::try_from(code).ok());
             let text = value.get("message").and_then(Value::as_str);
             let (Some(code), Some(text)) = (code, text) else { return malformed("no gRPC status") };
-            return Answer { status: (code, text.to_owned()), http, ..Answer::empty() };
+            return Answer { status: (code, text.to_owned()), http, ..Answer::default() };
         }
         match DynamicMessage::deserialize(kind.clone(), value.clone()) {
             Ok(message) if json(&message).is_ok_and(|again| again == value) => {
-                Answer { messages: vec![message], http, ..Answer::empty() }
+                Answer { messages: vec![message], http, ..Answer::default() }
             }
             Ok(_) => malformed("not the JSON mapping of its message"),
             Err(error) => malformed(&error.to_string()),

@@ -234,9 +234,9 @@ impl<'r> ServerPair<'r> {
     fn decode(&self, path: &str, messages: Vec<Bytes>) -> Answer {
         let Some(kind) = self.schema.method(path).map(|method| method.output()) else {
             let status = (-1, format!("an answer to an unknown method, {} messages", messages.len()));
-            return Answer { status, ..Answer::empty() };
+            return Answer { status, ..Answer::default() };
         };
-        let mut answer = Answer::empty();
+        let mut answer = Answer::default();
         for bytes in messages {
             match self.schema.decode(kind.clone(), bytes) {
                 Ok(message) => answer.messages.push(message),

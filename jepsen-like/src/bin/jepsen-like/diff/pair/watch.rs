@@ -51,7 +51,7 @@ impl ServerPair<'_> {
             match stream.request(bytes.clone(), awaited, start, compacted).await {
                 Some(reply) => {
                     let messages = schema.decode(schema.watch_response(), reply).into_iter().collect();
-                    Answer { messages, ..Answer::empty() }
+                    Answer { messages, ..Answer::default() }
                 }
                 None => stream.status(),
             }
@@ -90,7 +90,7 @@ impl ServerPair<'_> {
         for stream in streams {
             let answers = self.sides.each_mut().map(|side| match side.watches.0.get_mut(&stream) {
                 Some(stream) => stream.take_received(revision, &kind),
-                None => Answer::empty(),
+                None => Answer::default(),
             });
             let outcome = self.compare(path::WATCH, &caller, None, answers);
             if !matches!(outcome, Outcome::Same) {

@@ -168,17 +168,13 @@ impl WatchStream {
 
     /// An answer without messages, which carries the status of a stream that has ended.
     pub fn status(&self) -> Answer {
-        let mut answer = Answer::empty();
-        if let Some(end) = &self.end {
-            answer.status = end.clone();
-        }
-        answer
+        Answer { status: self.end.clone().unwrap_or_default(), ..Answer::default() }
     }
 
     /// Everything that the watchers received before `revision` and since the last call. Per watcher, in order of their IDs,
     /// all consecutive events are one message.
     pub fn take_received(&mut self, revision: i64, kind: &MessageDescriptor) -> Answer {
-        let mut answer = Answer::empty();
+        let mut answer = Answer::default();
         let mut watchers: BTreeMap<i64, Vec<pb::WatchResponse>> = BTreeMap::new();
         let mut newest: BTreeMap<i64, i64> = BTreeMap::new();
         let mut fragmented: BTreeSet<i64> = BTreeSet::new();

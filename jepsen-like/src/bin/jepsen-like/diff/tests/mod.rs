@@ -39,7 +39,7 @@ fn request(schema: &Schema, name: &str, typed: &impl prost::Message) -> DynamicM
 }
 
 fn answer(message: DynamicMessage) -> Answer {
-    Answer { messages: vec![message], ..Answer::empty() }
+    Answer { messages: vec![message], ..Answer::default() }
 }
 
 fn pair(key: &'static str, version: i64, value: &'static str) -> KeyValue {

@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use self::body::{Body, BoxError};
@@ -29,6 +29,7 @@ use self::watch::Watches;
 use super::faults::Fault;
 use super::session::Session;
 use crate::etcd::path;
+use crate::run::links::listen;
 
 const STREAM_WINDOW: u32 = 1 << 24;
 const CONNECTION_WINDOW: u32 = 1 << 26;
@@ -40,20 +41,10 @@ const RESET_STREAMS_MAX: usize = 10_000;
 
 /// Opens a port for a member. Connections are closed until the session begins.
 pub async fn open(session: Arc<Session>, member: usize) -> std::io::Result<u16> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let port = listener.local_addr()?.port();
-    tokio::spawn(async move {
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    tokio::spawn(serve(session.clone(), member, stream));
-                }
-                // `accept` fails if no descriptor is free, or if the client has already left.
-                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
-        }
-    });
-    Ok(port)
+    listen(move |stream, _, _| {
+        tokio::spawn(serve(session.clone(), member, stream));
+    })
+    .await
 }
 
 /// A client's connection, with one of its own to the member.
