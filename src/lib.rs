@@ -1,16 +1,15 @@
-//! The programs `etcd`, `etcdctl` and `etcdutl`.
+//! The programs `etcd`, `etcdctl` and `etcdutl`. This library is internal: it serves these programs and their tests.
 
+mod cli;
+mod client;
 pub mod config;
 pub mod ctl;
-pub mod discovery;
-mod forcing;
-mod import;
-pub mod listen;
-pub mod logging;
-mod memory;
-mod notices;
-pub mod notify;
-pub mod proxy;
-pub mod run;
+mod data_dir;
+mod discovery;
+mod dns;
+mod go;
+mod logging;
+pub mod process;
+mod proxy;
 pub mod server;
-mod wal_dir;
+mod urls;

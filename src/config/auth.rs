@@ -1,6 +1,6 @@
 //! Authentication flags: `--auth-token`, `--auth-token-ttl`, `--bcrypt-cost`.
 use super::Settings;
-use crate::ctl::go;
+use crate::go;
 use detcd_core::Span;
 use detcd_driver::{Authentication, Tokens};
 use detcd_runtime_tokio::jwt::{Jwt, JwtFiles, KeyError, Method};

@@ -5,7 +5,7 @@ use super::{
     flags::{Flag, Kind, check},
     variable::{self, PREFIX},
 };
-use crate::ctl::go::{parse_int, quote};
+use crate::go::{parse_int, quote};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},

@@ -5,7 +5,7 @@ use super::{
     variable::{self, PREFIX},
 };
 use crate::{
-    ctl::go::{parse_bool, parse_duration, parse_int, parse_uint, quote},
+    go::{parse_bool, parse_duration, parse_int, parse_uint, quote},
     logging,
 };
 use std::{
@@ -223,7 +223,7 @@ impl Values {
     pub fn urls(&self, name: &str) -> Vec<String> {
         let given = Some(self.text(name)).filter(|given| !given.is_empty());
         let urls = given.unwrap_or_else(|| self.default(name));
-        super::urls::parse(urls).expect("the value was validated")
+        crate::urls::parse(urls).expect("the value was validated")
     }
 }
 
@@ -255,7 +255,7 @@ pub fn check(flag: &Flag, value: &str) -> Result<(), String> {
         Kind::Small => small(value).map(|_| ()),
         Kind::Duration => parse_duration(value).map(|_| ()).map_err(short),
         Kind::Signed => parse_int(value, 0).map(|_| ()).map_err(short),
-        Kind::Urls | Kind::UrlsOr(_) => super::urls::parse(value).map(|_| ()),
+        Kind::Urls | Kind::UrlsOr(_) => crate::urls::parse(value).map(|_| ()),
         Kind::OneOf(choices) => match choices.contains(&value) {
             true => Ok(()),
             false => Err("invalid value".to_string()),

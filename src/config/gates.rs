@@ -53,7 +53,7 @@ fn read(text: &str) -> Result<BTreeMap<&str, bool>, String> {
         let (name, value) =
             word.split_once('=').ok_or_else(|| format!("missing bool value for {}", word.trim()))?;
         let (name, value) = (name.trim(), value.trim());
-        let is_on = crate::ctl::go::parse_bool(value)
+        let is_on = crate::go::parse_bool(value)
             .map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
         if GATES.iter().all(|(known, _)| *known != name) && !ALL.contains(&name) {
             return Err(format!("unrecognized feature gate: {name}"));

@@ -1,5 +1,6 @@
 //! The address that a member advertises by default if it listens on all addresses: that of the default route, as in etcd.
-use super::{Settings, urls};
+use super::Settings;
+use crate::urls;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use std::{
     fs::File,

@@ -1,5 +1,6 @@
 //! Joining an existing cluster: finds this member's ID in it and checks versions. Errors have etcd's texts.
-use super::{Settings, urls};
+use super::Settings;
+use crate::urls;
 use detcd_core::{
     ClusterId, Member, MemberId,
     version::{self, CLUSTER_MIN, PEER_MIN, SERVER, Version},

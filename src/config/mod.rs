@@ -1,6 +1,5 @@
 //! The server's settings: command line, `ETCD_*` variables, and the core's configuration from them.
 mod auth;
-pub mod bootstrap;
 pub mod check;
 mod discovery;
 mod document;
@@ -13,7 +12,6 @@ pub mod observation;
 pub mod recording;
 mod retention;
 pub mod tls;
-pub mod urls;
 mod variable;
 mod without_effect;
 
@@ -21,10 +19,12 @@ pub use discovery::Discovery;
 pub use flags::{Environment, EnvironmentError, UsageError, Values};
 pub use gates::Gates;
 pub use tls::{Certificates, Tls};
-pub use urls::addresses;
 pub use without_effect::{deprecation, without_effect};
 
-use crate::ctl::go::quote;
+use crate::{
+    go::quote,
+    urls::{self, bootstrap},
+};
 use detcd_core::{ClusterId, Config, Member, MemberId, Span, version};
 use detcd_runtime_tokio::{
     http::{Access, Limits},

@@ -1,5 +1,5 @@
 //! `--auto-compaction-mode` and `--auto-compaction-retention`.
-use crate::ctl::go::{parse_duration, parse_int, quote};
+use crate::go::{parse_duration, parse_int, quote};
 use detcd_core::{Retention, Span};
 
 /// Interval of compactions by revision, as in etcd.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::listen::Listeners;
+use crate::server::listen::Listeners;
 use detcd_runtime_tokio::{threads::Reactors, tls::Versions};
 
 fn values(args: &[&str]) -> Result<Values, UsageError> {

@@ -1,6 +1,6 @@
 //! The TLS flags. Errors and log lines have etcd's texts.
-use super::{Settings, Values, urls};
-use crate::ctl::go::quote;
+use super::{Settings, Values};
+use crate::{go::quote, urls};
 use detcd_runtime_tokio::{
     reload::Reload,
     tls::{self, Suites, Versions, is_suite, self_signed},

@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use detcd_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
 use super::print::Reply;
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 
 /// Alarm related commands
 #[derive(Debug, Subcommand)]

@@ -4,13 +4,10 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 
-use super::client::error::ROOT_ROLE_MISSING;
-use super::client::{CallError, Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::output::write_out;
 use super::print::{AuthReply, Reply};
-use super::settings::Settings;
+use crate::cli::{Exit, write_out};
+use crate::client::{CallError, Client, Settings, Timeout, error::ROOT_ROLE_MISSING};
 
 /// Enable or disable authentication
 #[derive(Debug, Subcommand)]

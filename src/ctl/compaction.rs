@@ -5,11 +5,10 @@ use std::ffi::OsString;
 use clap::Args;
 use detcd_proto::etcdserverpb::CompactionRequest;
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
-use super::output::write_out;
+use crate::cli::{Exit, write_out};
+use crate::client::{Client, Timeout};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Keys keep their value at the revision. Earlier revisions can no longer be read or watched.

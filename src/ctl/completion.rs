@@ -6,9 +6,8 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, Args};
 use clap_complete::Shell;
 
-use super::exit::Exit;
-use super::go;
-use super::output::write_out;
+use crate::cli::{Exit, write_out};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 For the current shell (the same works for etcdutl):
@@ -73,7 +72,7 @@ fn simplified(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::cli::definition;
+    use crate::ctl::commands::definition;
 
     fn script(words: &[&str]) -> Result<String, Exit> {
         let args = CompletionArgs { words: words.iter().map(OsString::from).collect() };

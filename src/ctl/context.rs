@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 
-use super::exit::Exit;
-use super::globals::{self, GlobalArgs};
-use super::output::write_out;
-use super::settings::Settings;
+use super::globals;
+use super::globals::GlobalArgs;
+use crate::cli::{Exit, write_out};
+use crate::client::Settings;
 
 /// The global part of a command line.
 pub struct Context {

@@ -7,9 +7,8 @@ use clap::Args;
 
 use super::context::Context;
 use super::endpoint;
-use super::exit::Exit;
-use super::go;
-use super::output::write_out;
+use crate::cli::{Exit, error_line, write_out};
+use crate::go;
 
 /// Defragments the storage of the etcd members with given endpoints
 #[derive(Args, Debug)]

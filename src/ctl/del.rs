@@ -8,12 +8,11 @@ use bytes::Bytes;
 use clap::Args;
 use detcd_proto::etcdserverpb::DeleteRangeRequest;
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
 use super::print::Reply;
-use super::range::KeySpan;
+use crate::cli::{Exit, error_line};
+use crate::client::{Client, KeySpan, Timeout};
+use crate::go;
 
 /// Time to interrupt a range deletion without `--range`.
 const GRACE: Duration = Duration::from_secs(2);

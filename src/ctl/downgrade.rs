@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::DowngradeRequest;
 use detcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
 use super::print::Reply;
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 
 /// Downgrade related commands
 #[derive(Debug, Subcommand)]

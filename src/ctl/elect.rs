@@ -8,12 +8,11 @@ use clap::Args;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use detcd_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
 
-use super::client::{CallError, Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
 use super::print::{Printer, Reply};
 use super::session::Session;
-use super::settings::Settings;
+use crate::cli::Exit;
+use crate::client::{CallError, Client, Settings, Timeout};
 
 /// In seconds, as in etcdctl.
 const TTL: i64 = 60;

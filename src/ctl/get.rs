@@ -8,12 +8,11 @@ use clap::Args;
 use detcd_proto::etcdserverpb::RangeRequest;
 use detcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
 use super::print::{Format, Reply};
-use super::range::KeySpan;
+use crate::cli::Exit;
+use crate::client::{Client, KeySpan, Timeout};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Examples:

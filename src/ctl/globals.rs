@@ -9,12 +9,12 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use detcd_runtime_tokio::tls::ClientFiles;
 
-use super::exit::Exit;
-use super::go;
 use super::password;
 use super::print::{Format, Printer};
-use super::settings::{Identity, Settings, open_tls};
-use crate::discovery::{dns, srv};
+use crate::cli::{Exit, error_line};
+use crate::client::{Identity, Settings, open_tls};
+use crate::discovery::srv;
+use crate::{dns, go};
 
 /// The flags as given.
 #[derive(Args, Clone, Debug, Default)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use super::*;
-use crate::ctl::cobra::follow_cobra;
+use crate::cli::follow_cobra;
 
 #[derive(Parser)]
 struct Bare {

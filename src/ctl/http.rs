@@ -10,8 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use super::address::Address;
-use super::settings::Settings;
+use crate::client::{Address, Settings};
 
 /// Longer answers are cut off.
 const SIZE_MAX: u64 = 32 << 20;

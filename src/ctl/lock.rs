@@ -11,10 +11,10 @@ use detcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use detcd_proto::v3lockpb::LockRequest;
 
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
 use super::print::Reply;
 use super::session::Session;
+use crate::cli::Exit;
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Prints the lock's key once it is acquired, and unlocks on interrupt. A command runs while the lock is held, with \

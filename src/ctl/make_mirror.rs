@@ -13,14 +13,12 @@ use detcd_proto::etcdserverpb::{
 use detcd_proto::mvccpb::event::EventType;
 use detcd_runtime_tokio::tls::ClientFiles;
 
-use super::address::Address;
-use super::client::{Client, Timeout, Update, Watches, error::COMPACTED, reply::WatchReply};
 use super::context::Context;
-use super::exit::Exit;
 use super::globals::identity;
-use super::output::write_out;
-use super::range::KeySpan;
-use super::settings::{Settings, open_tls};
+use crate::cli::{Exit, write_out};
+use crate::client::{
+    Address, Client, KeySpan, Settings, Timeout, Update, WatchReply, Watches, error::COMPACTED, open_tls,
+};
 
 const AFTER_HELP: &str = "\
 Runs until it fails, and prints the number of copied keys and changes every 30 seconds. Changes of one revision are \

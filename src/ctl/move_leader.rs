@@ -4,12 +4,12 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::client::Client;
 use super::context::Context;
 use super::endpoint;
-use super::exit::Exit;
-use super::go;
 use super::print::Reply;
+use crate::cli::Exit;
+use crate::client::Client;
+use crate::go;
 
 const AFTER_HELP: &str = "\
 --endpoints must include the leader.

@@ -4,10 +4,8 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::cobra::follow_cobra;
-use super::exit::Exit;
 use super::globals::GlobalArgs;
-use super::output::write_out;
+use crate::cli::{Exit, follow_cobra, write_out};
 
 /// Show the global command-line flags
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use super::exit::Exit;
+use crate::cli::Exit;
 
 /// Prompts for a new password twice.
 pub fn ask_for_new(user: &str) -> Result<String, Exit> {

@@ -7,11 +7,11 @@ use std::os::unix::ffi::OsStringExt as _;
 use clap::Args;
 use detcd_proto::etcdserverpb::PutRequest;
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
 use super::print::Reply;
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Without a value, reads it from standard input, including the last newline:

@@ -8,10 +8,10 @@ use clap::{Args, Subcommand};
 use detcd_proto::authpb::{Permission, permission::Type};
 
 use super::context::Context;
-use super::exit::Exit;
 use super::print::{AuthReply, Reply};
-use super::range::KeySpan;
 use super::user::{Words, done, open, words};
+use crate::cli::Exit;
+use crate::client::KeySpan;
 
 /// Role related commands
 #[derive(Debug, Subcommand)]

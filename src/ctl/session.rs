@@ -4,10 +4,9 @@
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 
-use super::client::{CallError, Client, Timeout};
-use super::exit::Exit;
 use super::lease;
-use super::settings::Settings;
+use crate::cli::Exit;
+use crate::client::{CallError, Client, Settings, Timeout};
 
 pub struct Session {
     pub client: Client,

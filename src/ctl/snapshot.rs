@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, SnapshotStream, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::output::write_out;
+use crate::cli::{Exit, write_out};
+use crate::client::{Client, SnapshotStream, Timeout};
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]

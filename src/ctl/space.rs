@@ -13,13 +13,11 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::client::{CallError, Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
-use super::output::write_out;
 use super::print::{Format, Rows, draw, human_size};
-use super::range::KeySpan;
+use crate::cli::{Exit, write_out};
+use crate::client::{CallError, Client, KeySpan, Timeout};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Prefixes end at a slash. With a depth of 2, /registry/pods/default/web counts for /registry/pods/, and /registry/health for \

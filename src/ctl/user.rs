@@ -6,13 +6,11 @@ use clap::{Args, Subcommand};
 use detcd_proto::authpb::UserAddOptions;
 use detcd_proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest};
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
-use super::output::write_out;
 use super::password;
 use super::print::{AuthReply, Reply};
-use super::settings::Settings;
+use crate::cli::{Exit, write_out};
+use crate::client::{Client, Settings, Timeout};
 
 /// User related commands
 #[derive(Debug, Subcommand)]

@@ -4,8 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::exit::Exit;
-use super::output::write_out;
+use crate::cli::{Exit, write_out};
 
 const VERSION: &str = "3.7.1";
 const API_VERSION: &str = "3.7";

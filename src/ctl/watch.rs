@@ -14,14 +14,11 @@ use detcd_proto::mvccpb::Event;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use self::words::Target;
-use super::client::{Client, Timeout, Update, Watches, reply::WatchReply};
-use super::cobra::{error_text, follow_cobra};
 use super::context::Context;
-use super::exit::Exit;
-use super::output::write_out;
 use super::print::{Printer, Reply};
-use super::range::KeySpan;
-use super::{client, go};
+use crate::cli::{Exit, error_line, error_text, follow_cobra, write_out};
+use crate::client::{self, Client, KeySpan, Timeout, Update, WatchReply, Watches};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Prints PUT or DELETE, the key and the value of every change until interrupted.

@@ -1,13 +1,8 @@
 //! How members and clients find each other without a list of addresses: by DNS, or by the discovery service.
-pub mod dns;
-#[cfg(test)]
-mod mock;
 mod registry;
-mod resolv_conf;
 pub mod srv;
 
-use crate::config::Settings;
-use dns::Resolver;
+use crate::{config::Settings, dns::Resolver};
 use registry::Joined;
 
 /// The members of a new cluster.

@@ -8,14 +8,11 @@
 //!
 //! The members that registered first form the cluster. Errors and log lines have etcd's texts.
 use crate::{
-    config::{Discovery, urls},
-    ctl::{
-        client::{CallError, Client, Timeout, Update, Watches},
-        go::parse_int,
-        print::{Format, Printer},
-        range::KeySpan,
-        settings::{Identity, Settings},
-    },
+    client::{CallError, Client, Identity, KeySpan, Settings, Timeout, Update, Watches},
+    config::Discovery,
+    ctl::print::{Format, Printer},
+    go::parse_int,
+    urls,
 };
 use detcd_core::MemberId;
 use detcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};

@@ -1,6 +1,9 @@
 //! DNS SRV records that name the members of a cluster. Errors and log lines have etcd's texts.
-use super::dns::{Record, Resolver};
-use crate::config::{Settings, urls};
+use crate::{
+    config::Settings,
+    dns::{Record, Resolver},
+    urls,
+};
 use std::{collections::BTreeMap, net::SocketAddr};
 
 /// The endpoint URLs of `_etcd-client-ssl._tcp` and `_etcd-client._tcp` in a domain. `service_name`: a suffix of the service's
@@ -132,7 +135,7 @@ mod tests {
     use super::*;
     use crate::{
         config::{FLAGS, Values},
-        discovery::mock::NameServer,
+        dns::mock::NameServer,
     };
 
     fn found(server: &NameServer, args: &[&str]) -> Result<String, String> {

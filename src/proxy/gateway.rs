@@ -1,14 +1,11 @@
 //! `etcd gateway start`: forwards TCP connections to the endpoints, in turn, and leaves out those that do not accept any.
 use super::{endpoints::DiscoveryArgs, listen, start_log};
 use crate::{
-    config::urls,
-    ctl::{
-        exit::Exit,
-        go::{format_duration, parse_duration, quote},
-        output::write_out,
-    },
-    notify::Notifier,
+    cli::{Exit, write_out},
+    go::{format_duration, parse_duration, quote},
+    process::notify::Notifier,
     server::raise_open_files_limit,
+    urls,
 };
 use detcd_runtime_tokio::{
     socket::{Listener, Stream},

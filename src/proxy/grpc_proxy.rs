@@ -16,13 +16,11 @@ use super::{
     watch::Hub,
 };
 use crate::{
-    config::{
-        tls::{info, versions},
-        urls,
-    },
-    ctl::go::{parse_duration, parse_uint, quote},
-    notify::Notifier,
+    config::tls::{info, versions},
+    go::{parse_duration, parse_uint, quote},
+    process::notify::Notifier,
     server::{Signals, end_by, raise_open_files_limit},
+    urls,
 };
 use detcd_proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest, RangeResponse};
 use detcd_runtime_tokio::{

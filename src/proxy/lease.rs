@@ -5,7 +5,7 @@ use super::{
     path,
     upstream::{ANSWER_TIMEOUT, Upstream},
 };
-use crate::ctl::client::error::is_local;
+use crate::client::error::is_local;
 use detcd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use std::{
     collections::BTreeMap,

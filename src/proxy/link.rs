@@ -1,5 +1,5 @@
 //! One endpoint of the cluster and its connection, which is dialled again whenever it breaks.
-use crate::ctl::{address::Address, client::Connector};
+use crate::client::{Address, Connector};
 use detcd_runtime_tokio::client_tls::ClientTls;
 use std::{
     sync::{Arc, Mutex, MutexGuard},

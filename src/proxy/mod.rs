@@ -20,12 +20,8 @@ mod upstream;
 mod watch;
 
 use crate::{
+    cli::{Exit, finish, follow_cobra, names_first, refuse},
     config::{FLAGS, Values},
-    ctl::{
-        cobra::{finish, follow_cobra, refuse},
-        exit::Exit,
-        order::names_first,
-    },
     logging,
 };
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};

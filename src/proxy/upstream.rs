@@ -5,12 +5,9 @@ use super::{
     link::{Dialling, KeptLink, State},
     path,
 };
-use crate::ctl::{
-    address::Address,
-    client::{
-        CallError, Outgoing,
-        error::{LEARNER, is_local},
-    },
+use crate::client::{
+    Address, CallError, Outgoing,
+    error::{LEARNER, is_local},
 };
 use detcd_proto::Message;
 use detcd_runtime_tokio::{codec::Codec, grpc::front::relayed};

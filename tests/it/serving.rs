@@ -2,8 +2,10 @@
 
 use detcd::{
     config::{FLAGS, Settings, Values},
-    listen::{Listeners, Place},
-    run::{self, Member},
+    server::{
+        listen::{Listeners, Place},
+        run::{self, Member},
+    },
 };
 use detcd_proto::{
     etcdserverpb::{self as pb, request_op::Request as Op, watch_request::RequestUnion},

@@ -4,10 +4,9 @@ use clap::Args;
 
 use super::load::Load;
 use super::{CheckArgs, Cluster, memory};
+use crate::cli::{Exit, write_out};
+use crate::client::Settings;
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_out;
-use crate::ctl::settings::Settings;
 
 const PREFIX: &str = "/etcdctl-check-datascale/";
 

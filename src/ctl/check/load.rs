@@ -13,10 +13,8 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{LocalSet, spawn_local};
 
 use super::PATIENCE;
-use crate::ctl::client::{Client, Timeout};
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_err;
-use crate::ctl::settings::Settings;
+use crate::cli::{Exit, write_err};
+use crate::client::{Client, Settings, Timeout};
 
 #[derive(Clone, Debug)]
 pub struct Load {

@@ -4,8 +4,8 @@ use std::io;
 
 use tokio::time::timeout;
 
+use crate::client::Settings;
 use crate::ctl::http;
-use crate::ctl::settings::Settings;
 
 const SERIES: &str = "process_resident_memory_bytes";
 

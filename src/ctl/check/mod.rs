@@ -11,14 +11,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRequest};
 
-use super::client::{CallError, Client, Timeout};
 use super::context::Context;
 use super::endpoint;
-use super::exit::Exit;
-use super::go;
-use super::output::write_out;
-use super::range::KeySpan;
-use super::settings::Settings;
+use crate::cli::{Exit, write_out};
+use crate::client::{CallError, Client, KeySpan, Settings, Timeout};
+use crate::go;
 
 /// Commands for checking properties of the etcd cluster
 #[derive(Debug, Subcommand)]

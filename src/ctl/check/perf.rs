@@ -8,9 +8,8 @@ use tokio::time::sleep;
 
 use super::load::{Load, Report};
 use super::{CheckArgs, Cluster};
+use crate::cli::{Exit, write_out};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_out;
 
 const PREFIX: &str = "/etcdctl-check-perf/";
 

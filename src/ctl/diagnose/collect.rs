@@ -13,12 +13,10 @@ use tokio::time::{Instant, timeout};
 
 use super::facts::{Alarm, Command, Facts, Hash, Hashes, Member, Prefixes, Read, Status, milliseconds};
 use super::metrics::Page;
-use crate::ctl::address::Address;
-use crate::ctl::client::error::PERMISSION_DENIED;
-use crate::ctl::client::{CallError, Client, Timeout};
-use crate::ctl::exit::Exit;
-use crate::ctl::settings::{Identity, Settings};
-use crate::ctl::{go, http, space};
+use crate::cli::Exit;
+use crate::client::{Address, CallError, Client, Identity, Settings, Timeout, error::PERMISSION_DENIED};
+use crate::ctl::{http, space};
+use crate::go;
 
 /// Reads for a median. A slow member gets fewer.
 const READS: usize = 5;

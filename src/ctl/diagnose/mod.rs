@@ -21,9 +21,8 @@ use clap::Args;
 use self::facts::Member;
 use self::verdict::{Report, Severity};
 use super::context::Context;
-use super::exit::Exit;
-use super::output::write_out;
 use super::print::{Format, Rows, draw, human_size};
+use crate::cli::{Exit, write_out};
 
 const AFTER_HELP: &str = "\
 Asks all members at once, also if some are down, and writes nothing to the cluster. The first line is the verdict. Exits with 1 \

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::Args;
 use detcd_proto::etcdserverpb::HashKvRequest;
 
-use crate::ctl::exit::Exit;
+use crate::cli::{Exit, error_line};
+use crate::client::Settings;
 use crate::ctl::print::Reply;
-use crate::ctl::settings::Settings;
 
 /// Prints the KV history hash for each endpoint in --endpoints
 #[derive(Args, Debug)]

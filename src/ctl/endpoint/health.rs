@@ -7,11 +7,9 @@ use detcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use crate::ctl::client::error::PERMISSION_DENIED;
-use crate::ctl::client::{CallError, Client};
-use crate::ctl::exit::Exit;
+use crate::cli::Exit;
+use crate::client::{CallError, Client, Settings, error::PERMISSION_DENIED};
 use crate::ctl::print::{Health, Reply};
-use crate::ctl::settings::Settings;
 
 /// Checks the healthiness of endpoints specified in `--endpoints` flag
 #[derive(Args, Debug)]

@@ -9,12 +9,10 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::MemberListRequest;
 
-use super::address::Address;
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
 use super::globals::shadowed;
-use super::settings::Settings;
+use crate::cli::Exit;
+use crate::client::{Address, Client, Settings, Timeout};
 
 const AFTER_HELP: &str = "\
 Examples:

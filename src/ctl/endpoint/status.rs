@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::ctl::exit::Exit;
+use crate::cli::{Exit, error_line};
+use crate::client::Settings;
 use crate::ctl::print::Reply;
-use crate::ctl::settings::Settings;
 
 /// Prints out the status of endpoints specified in `--endpoints` flag
 ///

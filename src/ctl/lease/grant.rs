@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::ctl::client::{Client, Timeout};
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::go;
 use crate::ctl::print::Reply;
+use crate::go;
 
 /// Creates leases
 #[derive(Args, Debug)]

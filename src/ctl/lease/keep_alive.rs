@@ -9,12 +9,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Streaming;
 
-use crate::ctl::client::{CallError, Client, Timeout, error};
+use crate::cli::{Exit, write_out};
+use crate::client::{CallError, Client, Settings, Timeout, error};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_out;
 use crate::ctl::print::{Format, Reply};
-use crate::ctl::settings::Settings;
 
 /// Pause after a broken stream.
 pub const PAUSE: Duration = Duration::from_millis(500);

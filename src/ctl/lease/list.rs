@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::ctl::client::{Client, Timeout};
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
 use crate::ctl::print::Reply;
 
 /// List all active leases

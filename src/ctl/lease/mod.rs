@@ -13,8 +13,8 @@ use std::ffi::OsString;
 use clap::Subcommand;
 
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
+use crate::cli::Exit;
+use crate::go;
 
 /// Lease related commands
 #[derive(Debug, Subcommand)]

@@ -6,12 +6,11 @@ use clap::Args;
 use detcd_proto::etcdserverpb::{Member, MemberAddRequest};
 
 use super::peer_urls;
-use crate::ctl::client::{Client, Timeout};
+use crate::cli::{Exit, write_out};
+use crate::client::{Client, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::go;
-use crate::ctl::output::write_out;
 use crate::ctl::print::{Format, Reply};
+use crate::go;
 
 /// Adds a member to the cluster
 ///

@@ -6,9 +6,9 @@ use clap::Args;
 use detcd_proto::etcdserverpb::MemberUpdateRequest;
 
 use super::{member_id, peer_urls};
-use crate::ctl::client::{Client, Timeout};
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
 use crate::ctl::print::{MemberChange, Reply};
 
 /// Removes a member from the cluster

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::Args;
 use detcd_proto::etcdserverpb::MemberListRequest;
 
-use crate::ctl::client::{Client, Timeout};
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
 use crate::ctl::get::parse_consistency;
 use crate::ctl::print::Reply;
 

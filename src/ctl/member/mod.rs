@@ -11,8 +11,8 @@ use clap::Subcommand;
 use detcd_core::urls;
 
 use super::context::Context;
-use super::exit::Exit;
-use super::go;
+use crate::cli::Exit;
+use crate::go;
 
 /// Membership related commands
 #[derive(Debug, Subcommand)]

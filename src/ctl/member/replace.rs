@@ -12,12 +12,10 @@ use detcd_proto::etcdserverpb::{Member, MemberAddRequest, MemberListRequest};
 use tokio::time::{Instant, sleep};
 
 use super::{add, parse_id, peer_urls};
-use crate::ctl::client::{CallError, Client, Timeout};
+use crate::cli::{Exit, write_out};
+use crate::client::{CallError, Client, Settings, Timeout};
 use crate::ctl::context::Context;
-use crate::ctl::exit::Exit;
-use crate::ctl::go;
-use crate::ctl::output::write_out;
-use crate::ctl::settings::Settings;
+use crate::go;
 
 const AFTER_HELP: &str = "\
 Start the new member with the settings that this command prints; it waits until the member has caught up. To resume an

@@ -8,8 +8,8 @@ use detcd_proto::etcdserverpb as pb;
 
 use super::object::{Object, nested_header};
 use super::{Unsupported, fields, simple};
-use crate::ctl::go;
-use crate::ctl::range::prefix_end;
+use crate::client::prefix_end;
+use crate::go;
 
 #[derive(Clone, Copy, Debug)]
 pub enum AuthReply<'a> {

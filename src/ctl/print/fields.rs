@@ -7,7 +7,7 @@ use detcd_proto::mvccpb::KeyValue;
 use pb::response_op::Response;
 
 use super::{Health, Reply, Unsupported, rows};
-use crate::ctl::go;
+use crate::go;
 
 pub fn render(reply: Reply<'_>, hex: bool) -> Result<Vec<u8>, Unsupported> {
     let mut page = Page { hex, out: String::new() };

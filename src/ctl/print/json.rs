@@ -7,8 +7,8 @@ use pb::response_op::Response;
 
 use super::object::{Object, array, base64, header, nested_header, null, object};
 use super::{Health, Reply};
-use crate::ctl::client::reply::WatchReply;
-use crate::ctl::go;
+use crate::client::WatchReply;
+use crate::go;
 
 pub fn render(reply: Reply<'_>, hex: bool) -> Vec<u8> {
     let mut out = Vec::new();

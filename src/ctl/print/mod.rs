@@ -22,9 +22,8 @@ pub use rows::{Rows, human_size, quoted};
 pub use summary::Summary;
 pub use table::draw;
 
-use super::client::reply::WatchReply;
-use super::exit::Exit;
-use super::output::{write_err, write_out};
+use crate::cli::{Exit, write_err, write_out};
+use crate::client::WatchReply;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {

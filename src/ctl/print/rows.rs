@@ -3,7 +3,7 @@
 use detcd_proto::etcdserverpb as pb;
 
 use super::Health;
-use crate::ctl::go;
+use crate::go;
 
 pub struct Rows {
     pub header: &'static [&'static str],

@@ -5,7 +5,7 @@ use detcd_proto::mvccpb::KeyValue;
 use pb::response_op::Response;
 
 use super::{MemberChange, Reply, Text, rows};
-use crate::ctl::go;
+use crate::go;
 
 pub fn render(reply: Reply<'_>, hex: bool, value_only: bool) -> Text {
     let mut page = Page { hex, value_only, text: Text::default() };

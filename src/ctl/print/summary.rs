@@ -1,8 +1,8 @@
 //! Formats etcdutl's results.
 
-use super::{Format, rows::Rows, table};
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_out;
+use super::rows::Rows;
+use super::{Format, table};
+use crate::cli::{Exit, write_out};
 
 /// One result in all formats.
 pub struct Summary {

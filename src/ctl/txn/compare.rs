@@ -3,8 +3,8 @@
 use detcd_proto::etcdserverpb::Compare;
 use detcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 
-use crate::ctl::exit::Exit;
-use crate::ctl::go;
+use crate::cli::Exit;
+use crate::go;
 
 /// Parses one comparison. Blanks around the operator are required; text after the value is ignored.
 pub fn parse(line: &[u8]) -> Result<Compare, Exit> {

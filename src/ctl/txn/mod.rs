@@ -10,10 +10,10 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::client::{Client, Timeout};
 use super::context::Context;
-use super::exit::Exit;
 use super::print::Reply;
+use crate::cli::Exit;
+use crate::client::{Client, Timeout};
 
 const AFTER_HELP: &str = "\
 Reads three blocks of lines from standard input, each ended by an empty line: comparisons, requests if all comparisons \

@@ -9,13 +9,11 @@ use detcd_proto::etcdserverpb::request_op::Request;
 use detcd_proto::etcdserverpb::{RequestOp, TxnRequest};
 
 use super::compare;
-use crate::ctl::cobra::follow_cobra;
+use crate::cli::{Exit, follow_cobra, write_out};
 use crate::ctl::del::DelArgs;
-use crate::ctl::exit::Exit;
 use crate::ctl::get::GetArgs;
-use crate::ctl::go;
-use crate::ctl::output::write_out;
 use crate::ctl::put::PutArgs;
+use crate::go;
 
 /// Reads a transaction. `prompts`: announce each block on standard output.
 pub async fn read(input: &mut impl BufRead, prompts: bool) -> Result<TxnRequest, Exit> {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use detcd_core::checkpoint::snap;
 
-use super::{files, log};
-use crate::ctl::exit::Exit;
-use crate::wal_dir;
+use super::log;
+use crate::cli::Exit;
+use crate::data_dir::{files, wal_dir};
 
 /// Defragments the storage of the etcd
 #[derive(Args, Debug)]

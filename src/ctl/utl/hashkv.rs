@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::files;
-use crate::ctl::exit::Exit;
+use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
+use crate::data_dir::files;
 
 /// Prints the KV history hash of a given file
 #[derive(Args, Debug)]

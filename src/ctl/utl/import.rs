@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use detcd_core::checkpoint::snap;
 
-use super::{files, log, log_folder};
-use crate::ctl::exit::Exit;
-use crate::import;
+use super::{log, log_folder};
+use crate::cli::Exit;
+use crate::data_dir::{files, import};
 
 /// Makes a data directory from that of a stopped etcd member, 3.4 to 3.7
 ///

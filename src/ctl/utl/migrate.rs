@@ -16,10 +16,10 @@ use detcd_proto::Message as _;
 use detcd_proto::etcdserverpb::InternalRaftRequest;
 use serde_json::json;
 
-use super::{files, log, log_folder};
-use crate::ctl::exit::Exit;
-use crate::ctl::go;
-use crate::{import, wal_dir};
+use super::{log, log_folder};
+use crate::cli::Exit;
+use crate::data_dir::{files, import, wal_dir};
+use crate::go;
 
 const AFTER_HELP: &str = "\
 An etcd also refuses a directory whose cluster version is above its own. `etcdctl downgrade enable <version>` lowers both \

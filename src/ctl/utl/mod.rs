@@ -1,7 +1,7 @@
 //! `etcdutl`: the offline tool for the files of stopped members, of detcd or etcd.
 
 mod defrag;
-pub(crate) mod files;
+
 mod hashkv;
 mod import;
 mod migrate;
@@ -18,12 +18,12 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_runtime_tokio::clock;
 use serde_json::Value;
 
-use super::cobra::{follow_cobra, refuse};
-use super::order;
-use super::output::write_out;
 use super::print::Format;
-use super::{completion, go, version};
-use crate::{logging::console_line, wal_dir};
+use super::{completion, version};
+use crate::cli::{error_line, follow_cobra, names_first, refuse, write_out};
+use crate::data_dir::wal_dir;
+use crate::go;
+use crate::logging::console_line;
 
 /// An administrative command line tool for etcd3
 #[derive(Debug, Parser)]
@@ -58,7 +58,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
     let line = follow_cobra(Utl::command());
     let utl = match line
         .clone()
-        .try_get_matches_from(order::names_first(&line, &args))
+        .try_get_matches_from(names_first(&line, &args))
         .and_then(|matches| Utl::from_arg_matches(&matches))
     {
         Ok(utl) => utl,

@@ -7,10 +7,10 @@ use clap::Args;
 use detcd_core::ClusterId;
 use detcd_core::checkpoint::{Image, new_cluster, snap};
 
-use super::{files, log};
-use crate::config::{bootstrap, urls};
-use crate::ctl::exit::Exit;
-use crate::wal_dir;
+use super::log;
+use crate::cli::Exit;
+use crate::data_dir::{files, wal_dir};
+use crate::urls::{self, bootstrap};
 
 /// Default number of revisions to skip, more than the old cluster can have created after the snapshot.
 const SKIP: i64 = 1_000_000_000;

@@ -13,9 +13,9 @@ use detcd_core::checkpoint::{Image, Loaded, Lost, Salvaged, salvage, snap};
 use detcd_core::wal::{SegmentName, Stretch, Stretches};
 use rustix::fs::{FlockOperation, flock};
 
-use super::{files, log, log_folder};
-use crate::ctl::exit::Exit;
-use crate::ctl::output::write_out;
+use super::{log, log_folder};
+use crate::cli::{Exit, write_out};
+use crate::data_dir::files;
 
 const AFTER_HELP: &str = "\
 For a cluster without any healthy member. If one is healthy, remove this member and add it again instead.

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 
-use super::{files, restore};
-use crate::ctl::exit::Exit;
+use super::restore;
+use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary, human_size};
+use crate::data_dir::files;
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]

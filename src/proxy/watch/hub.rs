@@ -4,7 +4,7 @@ use super::{
     watcher::Watcher,
 };
 use crate::{
-    ctl::client::error::{NO_LEADER, is_local},
+    client::error::{NO_LEADER, is_local},
     proxy::{caller::Caller, keyspace::Keyspace},
 };
 use bytes::Bytes;

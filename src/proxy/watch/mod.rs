@@ -7,7 +7,7 @@ mod watcher;
 pub use hub::Hub;
 
 use super::{caller::Caller, path, upstream::ANSWER_TIMEOUT};
-use crate::ctl::client::error::{code_name, is_local};
+use crate::client::error::{code_name, is_local};
 use detcd_core::{ClientError, KeyRange, SeededBugs, watch};
 use detcd_proto::etcdserverpb::{
     RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,

@@ -1,0 +1,12 @@
+//! Command lines, output and exit codes in the manner of etcd's tools, for `etcdctl`, `etcdutl` and the proxies.
+
+mod cobra;
+mod exit;
+mod order;
+mod output;
+
+pub use cobra::{error_text, finish, follow_cobra, refuse};
+pub use exit::Exit;
+pub use order::names_first;
+pub(crate) use output::error_line;
+pub use output::{write_err, write_out};

@@ -1,0 +1,177 @@
+//! Connections to the endpoints. Dials all of them at once and uses the first that connects; the others are spares. Dialling
+//! never gives up: the command's deadline ends the wait.
+
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use detcd_runtime_tokio::client_tls::ClientTls;
+use detcd_runtime_tokio::tls;
+use serde_json::Value;
+use tokio::task::JoinSet;
+use tonic::transport::{Channel, Endpoint};
+
+use super::address::Address;
+use super::connector::Connector;
+use super::settings::Settings;
+use crate::cli::{Exit, error_line};
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// etcd's servers permit one ping per five seconds, and grpc-go never pings more often than this.
+const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
+
+/// Minimum timeout for an attempt with TLS, which takes several round trips.
+const SECURE_DIAL_MIN: Duration = Duration::from_secs(10);
+
+/// Connections by the endpoint's index.
+pub struct Dialer {
+    targets: Vec<Target>,
+    dialling: JoinSet<(usize, Result<Channel, String>)>,
+    /// The index to try first, for round robin.
+    turn: usize,
+}
+
+struct Target {
+    address: Address,
+    endpoint: Endpoint,
+    connector: Connector,
+    connected: Option<Channel>,
+    /// Before the next attempt.
+    pause: Duration,
+    /// Of the last attempt.
+    error: Option<String>,
+}
+
+impl Dialer {
+    /// Needs a tokio runtime.
+    pub fn start(addresses: &[Address], settings: &Settings) -> Result<Dialer, Exit> {
+        let choice = Address::choose_tls(addresses, settings.tls.is_some());
+        let tls = match &settings.tls {
+            None if choice.contains(&true) => {
+                Some(ClientTls::open(&Default::default()).map_err(Exit::error)?)
+            }
+            given => given.clone(),
+        };
+        let may_use_proxy = Address::may_use_proxy(addresses);
+        let tune = |(address, is_secure): (&Address, bool)| {
+            let least = if is_secure { SECURE_DIAL_MIN } else { Duration::ZERO };
+            let endpoint = address
+                .endpoint(is_secure)
+                .map_err(Exit::error)?
+                .connect_timeout(settings.dial_timeout.max(least))
+                .http2_keep_alive_interval(settings.keepalive_time.max(KEEPALIVE_MIN))
+                .keep_alive_timeout(settings.keepalive_timeout)
+                .initial_stream_window_size(1 << 20)
+                .initial_connection_window_size(1 << 22);
+            let tls = tls.clone().filter(|_| is_secure);
+            Ok(Target {
+                address: address.clone(),
+                endpoint,
+                connector: Connector::new(tls, address, may_use_proxy),
+                connected: None,
+                pause: Duration::ZERO,
+                error: None,
+            })
+        };
+        let targets = addresses.iter().zip(choice).map(tune).collect::<Result<Vec<_>, Exit>>()?;
+        let mut dialer = Dialer { targets, dialling: JoinSet::new(), turn: 0 };
+        for place in 0..dialer.count() {
+            dialer.dial(place);
+        }
+        Ok(dialer)
+    }
+
+    pub fn count(&self) -> usize {
+        self.targets.len()
+    }
+
+    /// A connection other than `avoid` if there is one. Waits if none is connected. Cancel safe.
+    pub async fn next(&mut self, avoid: Option<usize>) -> (usize, Channel) {
+        while let Some(done) = self.dialling.try_join_next() {
+            self.keep(done);
+        }
+        loop {
+            let places = (0..self.count()).map(|step| (self.turn + step) % self.count());
+            let mut connected =
+                places.filter_map(|place| Some((place, self.targets[place].connected.clone()?)));
+            let first = connected.next();
+            let chosen = match &first {
+                Some((place, _)) if Some(*place) == avoid => connected.next().or(first),
+                _ => first,
+            };
+            if let Some((place, channel)) = chosen {
+                self.turn = (place + 1) % self.count();
+                return (place, channel);
+            }
+            match self.dialling.join_next().await {
+                Some(done) => self.keep(done),
+                None => (0..self.count()).for_each(|place| self.dial(place)),
+            }
+        }
+    }
+
+    /// Drops a broken connection and dials again.
+    pub fn lost(&mut self, place: usize) {
+        if self.targets[place].connected.take().is_some() {
+            self.dial(place);
+        }
+    }
+
+    /// Prints why there is no connection, as a log line for each endpoint.
+    pub fn report(&self) {
+        for Target { address, error, connector, .. } in &self.targets {
+            let mut error = error.clone().unwrap_or_else(|| "no answer yet".to_owned());
+            // A server with TLS closes a plain connection without an explanation.
+            if error.contains("preface") && !connector.is_secure() {
+                error += &format!(" (does {address} need https://?)");
+            }
+            // A member has a log, a command has none.
+            if tracing::dispatcher::has_been_set() {
+                tracing::warn!(endpoint = %address, error, "no connection");
+                continue;
+            }
+            let (endpoint, error) = (Value::from(address.to_string()), Value::from(error));
+            error_line!(r#"{{"level":"warn","msg":"no connection","endpoint":{endpoint},"error":{error}}}"#);
+        }
+    }
+
+    fn keep(&mut self, done: Result<(usize, Result<Channel, String>), tokio::task::JoinError>) {
+        // A dialling task neither panics nor is cancelled while the set lives.
+        let Ok((place, result)) = done else { return };
+        let target = &mut self.targets[place];
+        match result {
+            Ok(channel) => {
+                target.connected = Some(channel);
+                target.pause = Duration::ZERO;
+            }
+            Err(error) => {
+                target.error = Some(error);
+                target.pause = (target.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+                self.dial(place);
+            }
+        }
+    }
+
+    fn dial(&mut self, place: usize) {
+        let Target { endpoint, connector, pause, .. } = &self.targets[place];
+        let (endpoint, connector, pause) = (endpoint.clone(), connector.clone(), *pause);
+        self.dialling.spawn(async move {
+            tokio::time::sleep(pause).await;
+            (place, connector.connect(&endpoint).await)
+        });
+    }
+}
+
+/// The text of a failed attempt, in the words of Go's client.
+pub fn reason(error: &tonic::transport::Error) -> String {
+    let mut cause: &(dyn Error + 'static) = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    match cause.downcast_ref::<io::Error>() {
+        Some(error) => format!("transport: Error while dialing: {}", tls::go_text(error)),
+        None => format!("transport: {cause}"),
+    }
+}

@@ -1,0 +1,51 @@
+//! The global settings of etcdctl: the flags combined with environment and defaults.
+
+use std::time::Duration;
+
+use detcd_runtime_tokio::client_tls::ClientTls;
+use detcd_runtime_tokio::tls::ClientFiles;
+
+use super::address::Address;
+use crate::cli::Exit;
+use crate::ctl::print::Printer;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Identity {
+    Anonymous,
+    User { name: String, password: String },
+    Token(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// As given; outputs show them unchanged.
+    pub endpoints: Vec<String>,
+    pub printer: Printer,
+    pub dial_timeout: Duration,
+    pub command_timeout: Duration,
+    /// `--command-timeout` or its variable is set.
+    pub is_timeout_given: bool,
+    pub keepalive_time: Duration,
+    pub keepalive_timeout: Duration,
+    pub request_limit: usize,
+    pub response_limit: usize,
+    pub identity: Identity,
+    /// Set if the flags ask for TLS. Without it, `https` endpoints use the system's authorities.
+    pub tls: Option<ClientTls>,
+    /// `ETCDCTL_CLUSTER`, the variable of `endpoint --cluster`.
+    pub cluster: Option<bool>,
+}
+
+impl Settings {
+    pub fn addresses(&self) -> Result<Vec<Address>, Exit> {
+        self.endpoints.iter().map(|endpoint| Address::parse(endpoint)).collect()
+    }
+}
+
+/// Reads the files of the TLS flags, if there are any.
+pub fn open_tls(files: &ClientFiles, insecure_transport: bool) -> Result<Option<ClientTls>, Exit> {
+    if *files == ClientFiles::default() && insecure_transport {
+        return Ok(None);
+    }
+    ClientTls::open(files).map(Some).map_err(Exit::bad_args)
+}

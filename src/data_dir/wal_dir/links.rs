@@ -1,0 +1,105 @@
+//! The folders of a member that can be symbolic links: where they lead, and whose they are.
+use super::owner::{self, Other, is_same};
+use crate::data_dir::files::describe;
+use detcd_core::checkpoint::snap;
+use std::{
+    fs, io, iter,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+/// The folder of the log, below the data directory.
+pub const LOG: &str = "member/wal";
+
+/// A folder of a member, without symbolic links in its path.
+pub struct Found {
+    pub folder: PathBuf,
+    pub place: Place,
+}
+
+pub enum Place {
+    Inside,
+    Outside,
+    Other(Other),
+}
+
+/// Follows `member/wal` or `member/snap`. `None` if it leads nowhere.
+///
+/// In a copy of a data directory, an absolute link leads into the original; then the copy has the folder at the same place.
+pub fn follow(data_dir: &Path, name: &str) -> Result<Option<Found>, String> {
+    let Some(folder) = canonical(&data_dir.join(name))? else { return Ok(None) };
+    let place = place(data_dir, name, &folder);
+    if let Place::Other(Other { inner: Some(inner), .. }) = &place
+        && let Some(copy) = canonical(&data_dir.join(inner))?
+        && inside(data_dir, &copy).is_some()
+    {
+        return Ok(Some(Found { folder: copy, place: Place::Inside }));
+    }
+    Ok(Some(Found { folder, place }))
+}
+
+/// Finds the owner of a folder, whose path has no symbolic links.
+pub fn place(data_dir: &Path, name: &str, folder: &Path) -> Place {
+    if inside(data_dir, folder).is_some() {
+        return Place::Inside;
+    }
+    // Only a data directory with another half of its own is another one.
+    let other_half = if name == LOG { snap::FOLDER } else { LOG };
+    let ours = fs::canonicalize(data_dir.join(other_half)).ok();
+    let is_user = |above: &&Path| {
+        fs::canonicalize(above.join(name)).is_ok_and(|used| used == folder)
+            && fs::canonicalize(above.join(other_half)).is_ok_and(|half| Some(half) != ours)
+    };
+    if let Some(user) = folder.ancestors().skip(1).find(is_user) {
+        let inner = folder.strip_prefix(user).ok().map(Path::to_path_buf);
+        return Place::Other(Other { data_dir: Some(user.to_path_buf()), inner });
+    }
+    owner::other(data_dir, folder).map_or(Place::Outside, Place::Other)
+}
+
+/// Lets a link lead to a folder, by a relative path if both are in the data directory: that survives copies and moves.
+/// Returns whether the link has changed.
+pub fn point(data_dir: &Path, link: &Path, folder: &Path) -> Result<bool, String> {
+    let path = relative(data_dir, link, folder);
+    let is_right = match &path {
+        Some(path) => fs::read_link(link).is_ok_and(|now| now == *path),
+        None => link.is_symlink() && fs::canonicalize(link).is_ok_and(|now| now == folder),
+    };
+    if !is_right {
+        relink(link, path.as_deref().unwrap_or(folder))?;
+    }
+    Ok(!is_right)
+}
+
+/// Replaces a symbolic link atomically.
+pub fn relink(link: &Path, target: &Path) -> Result<(), String> {
+    let trouble = |error: io::Error| describe("symlink", link, &error);
+    let mut draft = link.as_os_str().to_os_string();
+    draft.push(".tmp");
+    if fs::symlink_metadata(&draft).is_ok() {
+        fs::remove_file(&draft).map_err(trouble)?;
+    }
+    symlink(target, &draft).map_err(trouble)?;
+    fs::rename(&draft, link).map_err(trouble)
+}
+
+/// `None` if there is no such path, or this process cannot reach it: opening the data directory explains that better.
+pub fn canonical(path: &Path) -> Result<Option<PathBuf>, String> {
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    match fs::canonicalize(path) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => Ok(None),
+        found => found.map(Some).map_err(|error| describe("open", path, &error)),
+    }
+}
+
+fn relative(data_dir: &Path, link: &Path, folder: &Path) -> Option<PathBuf> {
+    let from = fs::canonicalize(link.parent()?).ok()?;
+    let depth = inside(data_dir, &from)?.components().count();
+    Some(iter::repeat_n("..", depth).collect::<PathBuf>().join(inside(data_dir, folder)?))
+}
+
+/// The path of a folder in the data directory, which can be mounted at several places.
+fn inside<'a>(data_dir: &Path, folder: &'a Path) -> Option<&'a Path> {
+    let root = folder.ancestors().find(|above| is_same(above, data_dir))?;
+    folder.strip_prefix(root).ok()
+}

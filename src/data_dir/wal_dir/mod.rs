@@ -1,0 +1,385 @@
+//! `--wal-dir`: a log outside `member/wal`.
+//!
+//! `member/wal` is a symbolic link to the given directory, so every tool finds the log, and a start without the flag goes on
+//! with it. A start never begins a new log beside the data of a member, and never uses the log of another data directory.
+mod links;
+mod owner;
+
+pub use links::{point, relink};
+
+use super::{
+    files::{self, describe, sync_folder},
+    import::{IMPORTED, free_name, replay},
+};
+use crate::ctl::print::quoted;
+use detcd_core::{
+    checkpoint::{Located, snap},
+    wal::SegmentName,
+};
+use detcd_runtime_tokio::disk::make_folder;
+use links::{Found, LOG, Place, canonical, follow, place};
+use owner::{Other, is_same};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+/// The folder for etcd's log after an import, in the dedicated directory.
+const ASIDE: &str = "before-import";
+/// Temporary names of the folders with the old and the new log while they change places.
+const OLD: &str = "import.old";
+const NEW: &str = "import.new";
+
+/// The way in which a start gets its log.
+enum Choice {
+    /// `member/wal` is an ordinary folder, or missing.
+    Stay,
+    /// `member/wal` leads to this folder.
+    Keep(PathBuf),
+    /// An import has left the new log in a folder of the dedicated directory, or was exchanging the two.
+    Exchange { dedicated: PathBuf, imported: Option<PathBuf> },
+    /// `member/wal` becomes a link to the given directory.
+    Link(PathBuf),
+}
+
+/// Fails if a start on this data directory would use the log of another one, or miss its own. Changes nothing.
+///
+/// Returns whether `member/wal` leads to the log of another one, and `given` is in its place. Locking the data directory
+/// can remove the signs of that.
+pub fn check(data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
+    choose(data_dir, given, false)?;
+    Ok(matches!(follow(data_dir, LOG)?, Some(Found { place: Place::Other(_), .. })))
+}
+
+/// Fails if `member/snap` leads to the checkpoints of another data directory.
+pub fn check_snaps(data_dir: &Path) -> Result<(), String> {
+    match follow(data_dir, snap::FOLDER)? {
+        Some(Found { folder, place: Place::Other(other) }) => {
+            Err(of_copy(data_dir, snap::FOLDER, &folder, &other))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Links `member/wal` to the given directory. The caller has locked the data directory.
+///
+/// Fails if the log of this member is elsewhere or missing, or if that of another one is there. `is_copy`: from [`check`].
+pub fn dedicate(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<(), String> {
+    let link = data_dir.join(LOG);
+    let dedicated = match choose(data_dir, given, is_copy)? {
+        Choice::Stay => return Ok(()),
+        Choice::Exchange { dedicated, imported } => return exchange_logs(data_dir, &dedicated, imported),
+        Choice::Keep(folder) => folder,
+        Choice::Link(given) => {
+            let text = |error: io::Error| error.to_string();
+            make_folder(&given).map_err(text)?;
+            make_folder(&data_dir.join("member")).map_err(text)?;
+            let dedicated = fs::canonicalize(&given).map_err(|error| describe("open", &given, &error))?;
+            if !link.is_symlink() {
+                if canonical(&link)?.as_ref() == Some(&dedicated) {
+                    return Ok(());
+                }
+                remove_empty(&link)?;
+            }
+            dedicated
+        }
+    };
+    if point(data_dir, &link, &dedicated)? {
+        sync_folder(&data_dir.join("member"))?;
+        tracing::info!(path = %link.display(), "wal-dir" = %dedicated.display(), "linked the dedicated WAL directory");
+    }
+    Ok(())
+}
+
+/// Names this data directory as the owner of its folders that lie outside. A copy of it cannot use them then.
+pub fn claim(data_dir: &Path) -> Result<(), String> {
+    for name in [LOG, snap::FOLDER] {
+        let Some(Found { folder, place: Place::Outside }) = follow(data_dir, name)? else { continue };
+        if let Err(error) = owner::claim(data_dir, &folder) {
+            // A member with a full disk starts anyway.
+            tracing::warn!(error, "a copy of this data directory would use the same log");
+        }
+    }
+    Ok(())
+}
+
+/// The folder that `member/wal` or `member/snap` leads to. In a copy of a data directory it is not that of the original.
+pub fn own_folder(data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
+    let found = follow(data_dir, name)?.filter(|found| !matches!(found.place, Place::Other(_)));
+    Ok(found.map(|found| found.folder))
+}
+
+/// Links `member/wal` to the log that a restore has made elsewhere. The restored directory may still be copied into place: the
+/// first start gets the log.
+pub fn link_restored(data_dir: &Path, log: &Path) -> Result<(), String> {
+    let link = data_dir.join(LOG);
+    if link.exists() {
+        return Ok(());
+    }
+    let log = fs::canonicalize(log).map_err(|error| describe("open", log, &error))?;
+    point(data_dir, &link, &log)?;
+    if let Place::Inside = place(data_dir, LOG, &log) { Ok(()) } else { owner::offer(&log) }
+}
+
+/// The log of a stopped member, for tools that only read it.
+pub fn log_of(data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
+    match follow(data_dir, LOG) {
+        Ok(Some(found)) => {
+            if let Place::Other(other) = found.place {
+                warn(format!("{} is the log of {}", found.folder.display(), name_of(&other)));
+            }
+            found.folder
+        }
+        _ => data_dir.join(LOG),
+    }
+}
+
+fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice, String> {
+    check_snaps(data_dir)?;
+    let link = data_dir.join(LOG);
+    let (own, others) = match follow(data_dir, LOG)? {
+        Some(Found { folder, place: Place::Other(other) }) => (None, Some((folder, other))),
+        Some(Found { place: Place::Outside, .. }) if is_copy => (None, None),
+        found => (found.map(|found| found.folder), None),
+    };
+    let refuse = |others: Option<(PathBuf, Other)>| match others {
+        Some((folder, other)) => Err(of_copy(data_dir, LOG, &folder, &other)),
+        None => Ok(()),
+    };
+    let keep = |own: Option<PathBuf>| {
+        if !link.is_symlink() {
+            return Ok(Choice::Stay);
+        }
+        check_log(data_dir, own.as_ref().unwrap_or(&link))?;
+        Ok(own.map_or(Choice::Stay, Choice::Keep))
+    };
+    let Some(given) = given else {
+        refuse(others)?;
+        return keep(own);
+    };
+    let is_used = own.as_deref().map_or(Ok(false), has_log)?;
+    if let Some(dedicated) = canonical(given)? {
+        let is_import = |own: &PathBuf| {
+            let name = own.strip_prefix(&dedicated).unwrap_or(Path::new("")).to_string_lossy();
+            name.starts_with(IMPORTED) && !name.contains('/')
+        };
+        if is_used && own.as_ref().is_some_and(is_import) {
+            return Ok(Choice::Exchange { dedicated, imported: own });
+        }
+        if own.as_ref().is_some_and(|own| is_same(own, &dedicated)) && !dedicated.join(NEW).exists() {
+            return keep(own);
+        }
+        let is_log = has_log(&dedicated)? || dedicated.join(NEW).exists();
+        if is_log && let Place::Other(other) = place(data_dir, LOG, &dedicated) {
+            return Err(match own.filter(|_| is_used) {
+                Some(own) => format!(
+                    "--wal-dir {} is the log of {}, and that of {} is in {own}: start with `--wal-dir {own}`",
+                    given.display(),
+                    name_of(&other),
+                    data_dir.display(),
+                    own = word(&own)
+                ),
+                None if !data_dir.join(snap::FOLDER).join(snap::BACKEND).exists() => format!(
+                    "--wal-dir {} is the log of {}: a new member needs an empty directory. If the other one no longer exists, \
+                     `truncate -s 0 {}` lets this one continue the log",
+                    given.display(),
+                    name_of(&other),
+                    word(&dedicated.join(owner::FILE))
+                ),
+                None => {
+                    check_origin(data_dir, &dedicated)?;
+                    of_copy(data_dir, LOG, &dedicated, &other)
+                }
+            });
+        }
+        if dedicated.join(NEW).exists() {
+            return Ok(Choice::Exchange { dedicated, imported: own });
+        }
+    }
+    let place = own.as_deref().unwrap_or(&link);
+    match (is_used, has_log(given)?) {
+        (true, false) => {
+            return Err(format!(
+                "the log of this member is in {from}, and --wal-dir names {to}: start without the flag, or move the files \
+                 there with `mkdir -p {to} && mv {from}/*.wal {to}`",
+                from = word(place),
+                to = word(given)
+            ));
+        }
+        (true, true) => {
+            return Err(format!(
+                "there are two logs, in {0} and in --wal-dir {1}{2}: move away the one that this member does not use, with \
+                 `mv {0} {0}.old` or `mv {1} {1}.old`",
+                word(place),
+                word(given),
+                if are_equal(place, given)? { ", with the same content" } else { "" }
+            ));
+        }
+        (false, true) => check_origin(data_dir, given)?,
+        (false, false) => {
+            refuse(others)?;
+            check_log(data_dir, given)?;
+        }
+    }
+    Ok(Choice::Link(given.to_path_buf()))
+}
+
+/// The error for a folder that belongs to the original of this data directory.
+fn of_copy(data_dir: &Path, name: &str, folder: &Path, other: &Other) -> String {
+    let copy = data_dir.join(name);
+    let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same(path, data_dir));
+    format!(
+        "{folder} belongs to {}{}. {} is a copy of that, or was moved from another disk. Stop the original and give the copy \
+         files of its own: `rm -f {copy} && cp -a {folder} {copy}`, then start it{}. If the original no longer exists, \
+         `truncate -s 0 {owner}` lets the next start have the files",
+        name_of(other),
+        if is_replaced { " that was there before" } else { "" },
+        data_dir.display(),
+        if name == LOG { " without --wal-dir" } else { "" },
+        folder = word(folder),
+        copy = word(&copy),
+        owner = word(&folder.join(owner::FILE)),
+    )
+}
+
+fn name_of(other: &Other) -> String {
+    match &other.data_dir {
+        Some(path) => format!("the data directory {}", path.display()),
+        None => "another data directory".to_owned(),
+    }
+}
+
+fn word(path: &Path) -> String {
+    quoted(&path.display().to_string())
+}
+
+/// Whether two logs have the same files.
+fn are_equal(one: &Path, other: &Path) -> Result<bool, String> {
+    let names = segments(one)?;
+    let read = |folder: &Path, name| fs::read(folder.join(name)).ok();
+    Ok(names == segments(other)? && names.iter().all(|name| read(one, name) == read(other, name)))
+}
+
+/// Fails if a member has run on this data directory and its log is gone: the log's disk may not be mounted.
+fn check_log(data_dir: &Path, log: &Path) -> Result<(), String> {
+    if !data_dir.join(snap::FOLDER).join(snap::BACKEND).exists() || has_log(log)? {
+        return Ok(());
+    }
+    let place = fs::read_link(log).unwrap_or_else(|_| log.to_path_buf());
+    let moved = moved_log(data_dir, &place)?.map_or_else(String::new, |log| {
+        format!(
+            " If the data directory was moved, its log is now in {0}: start with `--wal-dir {0}`.",
+            word(&log)
+        )
+    });
+    Err(format!(
+        "a member has run on {}, and its log is not in {}: is the disk mounted?{moved} If the member never served, empty both \
+         directories to start it again",
+        data_dir.display(),
+        place.display()
+    ))
+}
+
+/// Fails if the data directory was restored from a snapshot that this log has no mark for: it is the log of another member, or
+/// of this one before the restore, and the snapshot would be ignored.
+fn check_origin(data_dir: &Path, log: &Path) -> Result<(), String> {
+    let snaps = data_dir.join(snap::FOLDER);
+    let backend = snaps.join(snap::BACKEND);
+    if !files::has_backend(&snaps) {
+        return Ok(());
+    }
+    // The start itself reports damage.
+    let (Ok(Located { index, term, .. }), Ok(replayed)) = (files::locate(&backend), replay(log)) else {
+        return Ok(());
+    };
+    let is_restored = snaps.join(snap::file_name(term, index)).exists();
+    let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
+    // The mark goes with the entries around it once there are newer checkpoints.
+    let is_forgotten = replayed.snapshots.iter().all(|mark| mark.index > index)
+        && replayed.entries.first().is_none_or(|first| first.index > index.saturating_add(1));
+    if !is_restored || is_known || is_forgotten {
+        return Ok(());
+    }
+    Err(format!(
+        "the log in --wal-dir {} is older than the snapshot that {} was restored from: name the --wal-dir of the restore, or \
+         restore again with an empty one",
+        log.display(),
+        data_dir.display()
+    ))
+}
+
+/// After an import, the new log is in a folder of the dedicated directory and etcd's log in the directory itself. They change
+/// places, so that etcd, started again with the same flag, finds the newest log. After a crash, the next start continues.
+fn exchange_logs(data_dir: &Path, dedicated: &Path, imported: Option<PathBuf>) -> Result<(), String> {
+    let (old, new) = (dedicated.join(OLD), dedicated.join(NEW));
+    owner::release(dedicated)?;
+    if !new.exists() {
+        if old.exists() || has_log(dedicated)? {
+            make_folder(&old).map_err(|error| error.to_string())?;
+            move_log(dedicated, &old)?;
+            let aside = free_name(dedicated, ASIDE);
+            let folders = fs::read_dir(data_dir).map_err(|error| describe("open", data_dir, &error))?;
+            for link in folders.flatten().map(|folder| folder.path().join(LOG)) {
+                if link.is_symlink() && fs::canonicalize(&link).is_ok_and(|target| target == *dedicated) {
+                    point(data_dir, &link, &aside)?;
+                }
+            }
+            rename(&old, &aside)?;
+            tracing::info!(path = %aside.display(), "kept the original log");
+        }
+        rename(&imported.ok_or("the imported log is missing")?, &new)?;
+        sync_folder(dedicated)?;
+    }
+    move_log(&new, dedicated)?;
+    point(data_dir, &data_dir.join(LOG), dedicated)?;
+    sync_folder(&data_dir.join("member"))?;
+    owner::release(&new)?;
+    remove_empty(&new)
+}
+
+/// A log in the data directory at the end of a path that no longer exists.
+fn moved_log(data_dir: &Path, gone: &Path) -> Result<Option<PathBuf>, String> {
+    let mut end = gone.components();
+    while end.next().is_some() {
+        let inner = data_dir.join(end.as_path());
+        if end.as_path().is_relative() && end.as_path() != Path::new("") && has_log(&inner)? {
+            return Ok(Some(inner));
+        }
+    }
+    Ok(None)
+}
+
+fn has_log(folder: &Path) -> Result<bool, String> {
+    Ok(!segments(folder)?.is_empty())
+}
+
+/// The sorted names of the log's files. A missing folder has none.
+fn segments(folder: &Path) -> Result<Vec<String>, String> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| describe("open", folder, &error))?,
+    };
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names: Vec<String> = names.filter(|name| SegmentName::parse(name).is_some()).collect();
+    names.sort();
+    Ok(names)
+}
+
+fn move_log(from: &Path, to: &Path) -> Result<(), String> {
+    for name in segments(from)? {
+        rename(&from.join(&name), &to.join(&name))?;
+    }
+    sync_folder(to)?;
+    sync_folder(from)
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), String> {
+    fs::rename(from, to).map_err(|error| describe("rename", from, &error))
+}
+
+fn remove_empty(folder: &Path) -> Result<(), String> {
+    match fs::remove_dir(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", folder, &error)),
+        _ => Ok(()),
+    }
+}

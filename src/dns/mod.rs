@@ -1,0 +1,7 @@
+//! Looks up DNS SRV records.
+#[cfg(test)]
+pub mod mock;
+mod resolv_conf;
+mod resolver;
+
+pub use resolver::{Record, Resolver};

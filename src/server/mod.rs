@@ -1,0 +1,261 @@
+//! The `etcd` process: flags, log, signals and exit codes.
+mod forcing;
+pub mod listen;
+mod notices;
+pub mod run;
+
+use crate::{
+    config::{self, Environment, EnvironmentError, FLAGS, Gates, Settings, UsageError, Values, file::File},
+    logging,
+    process::{memory, notify::Notifier},
+    proxy,
+};
+use detcd_runtime_tokio::{
+    arguments, profile,
+    threads::{self, Reactors},
+};
+use listen::Listeners;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::{
+    process::{ExitCode, exit},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::sleep,
+};
+
+/// After this time, a signal ends a start that blocks its thread.
+const START_ENDS_AFTER: Duration = Duration::from_secs(1);
+
+/// Runs until a signal.
+pub fn main(args: &[String]) -> ExitCode {
+    if let Some("gateway" | "grpc-proxy") = args.first().map(String::as_str) {
+        return proxy::main();
+    }
+    let mut command = match Values::parse(FLAGS, args) {
+        Ok(values) => values,
+        Err(UsageError::Help) => {
+            eprint!("{}", config::USAGE);
+            print!("{}", config::flag_lines());
+            return ExitCode::SUCCESS;
+        }
+        Err(UsageError::Line(line)) => {
+            eprint!("{line}\n{}", config::USAGE);
+            return ExitCode::from(2);
+        }
+    };
+    if command.rest.is_empty() && command.switch("version") {
+        print!("{}", config::version_lines());
+        return ExitCode::SUCCESS;
+    }
+    if command.rest.is_empty() && command.switch("check-config") {
+        return config::check::run(command);
+    }
+    let path = File::path(&command).filter(|_| command.rest.is_empty());
+    let file = path.map(|path| File::read(&path));
+    let environment = file.is_none().then(|| command.add_environment(std::env::vars_os()));
+    let values = match &file {
+        Some(Ok(file)) => &file.values,
+        _ => &command,
+    };
+    if let Err(error) = logging::start(values) {
+        tracing::warn!(error, "failed to verify flags");
+        return ExitCode::FAILURE;
+    }
+    if environment.is_some_and(|environment| !note_environment(environment)) {
+        return ExitCode::FAILURE;
+    }
+    match &file {
+        None => {}
+        Some(Ok(file)) => file.log(),
+        Some(Err(error)) => {
+            tracing::warn!(error, "failed to verify flags");
+            return ExitCode::FAILURE;
+        }
+    }
+    for flag in command.ignored() {
+        tracing::warn!("flag-name" = flag, "flag is no longer supported - ignoring");
+    }
+    tracing::info!(args = ?arguments::arguments(), "Running: ");
+    let mut settings = match Settings::from_values(values) {
+        Ok(settings) => settings,
+        Err(why) => {
+            let error = if let Some(Ok(file)) = &file { file.locate(&why) } else { why };
+            tracing::warn!(error, "failed to verify flags");
+            return ExitCode::FAILURE;
+        }
+    };
+    for (gate, way) in Gates::without_effect(values.text("feature-gates")) {
+        tracing::warn!("feature-gate" = gate, always = way, "this feature gate has a fixed value");
+    }
+    for flag in config::without_effect(values) {
+        match config::deprecation(flag.name) {
+            Some(warning) => tracing::warn!("flag-name" = flag.name, effect = flag.help, "{warning}"),
+            None => tracing::warn!("flag-name" = flag.name, "{}", flag.help),
+        }
+    }
+    settings.advertise_default_host();
+    match serve(&settings) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            tracing::error!(fatal = true, error = why, "discovery failed");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Logs the variables. Returns false if the member must not start.
+fn note_environment(environment: Result<Environment, EnvironmentError>) -> bool {
+    if let Some(value) = std::env::var_os("ETCD_VERSION").filter(|value| !value.is_empty()) {
+        tracing::warn!(key = "ETCD_VERSION", ?value, "cannot set special environment variable");
+    }
+    match environment {
+        Ok(seen) => {
+            for (name, value) in seen.used {
+                tracing::info!(
+                    "variable-name" = name,
+                    "variable-value" = arguments::shown(&name, &value),
+                    "recognized and used environment variable"
+                );
+            }
+            for name in seen.unknown.iter().filter(|name| *name != "ETCD_VERSION") {
+                tracing::warn!("environment-variable" = name, "unrecognized environment variable");
+            }
+            return true;
+        }
+        Err(EnvironmentError::Shadowed(shadowed)) => {
+            tracing::error!(fatal = true, "environment-variable" = shadowed.variable, "{shadowed}");
+        }
+        Err(EnvironmentError::Value(error)) => {
+            tracing::error!(fatal = true, error, "failed to verify flags");
+        }
+    }
+    false
+}
+
+/// Permits as many open files as the system allows, as Go does for etcd. The usual limit of 1,024 is too low for a thousand
+/// clients.
+pub fn raise_open_files_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+}
+
+fn serve(settings: &Settings) -> Result<(), String> {
+    raise_open_files_limit();
+    if settings.observation.enable_pprof {
+        profile::start();
+        tracing::info!(path = "/debug/pprof", "pprof is enabled");
+    }
+    if settings.memory_mlock {
+        memory::lock();
+    }
+    if settings.name == "default" {
+        tracing::warn!("'name' is not set; using \"default\"");
+    }
+    let member_folder = settings.data_dir.join("member");
+    if member_folder.is_dir() {
+        tracing::info!(
+            "data-dir" = %settings.data_dir.display(),
+            "dir-type" = "member",
+            "server has already been initialized"
+        );
+    } else {
+        tracing::info!(
+            "data-dir" = %settings.data_dir.display(),
+            "dir-type" = "empty",
+            "Initialize and start etcd server"
+        );
+    }
+    let reactors =
+        Arc::new(Reactors::start(Reactors::count_for_this_machine()).map_err(|error| error.to_string())?);
+    let listeners = Listeners::bind(settings, &reactors)?;
+    let first = reactors.first().clone();
+    first.block_on(async {
+        let notifier = Arc::new(Notifier::from_environment());
+        let mut signals = Signals::listen().map_err(|error| error.to_string())?;
+        let starting = first.spawn(end_blocked_start(Signals::listen().map_err(|error| error.to_string())?));
+        let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
+        let member = tokio::select! {
+            started = run::start_with(settings, &listeners, reactors, &notifier) => started?,
+            // The member may have been waiting for the data directory or for the cluster.
+            (number, name) = signals.next() => {
+                tracing::info!(signal = name, "received signal before the start was complete");
+                return end_by(number);
+            }
+        };
+        starting.abort();
+        drop(listeners);
+        let node = member.node.clone();
+        let reports = first.spawn(notifier.clone().follow(node.clone()));
+        let (number, name) = loop {
+            tokio::select! {
+                () = node.expelled() => {
+                    let error = "the member has been permanently removed from the cluster";
+                    tracing::warn!(error, "server error");
+                    tracing::warn!("data-dir used by this member must be removed");
+                    reports.abort();
+                    notifier.stopping().await;
+                    member.stop().await;
+                    return Ok(());
+                }
+                _ = hangup.recv() => {
+                    tracing::info!("received signal hangup; reading certificates and keys again");
+                    notifier.reloading(member.reload()).await;
+                }
+                signal = signals.next() => break signal,
+                // This thread has read the data.
+                () = threads::keep_tidy() => {}
+            }
+        };
+        tracing::info!(signal = name, "received signal; shutting down");
+        reports.abort();
+        notifier.stopping().await;
+        tokio::select! {
+            () = member.stop() => {}
+            // A second Ctrl-C skips the rest of the shutdown. Scripts repeat SIGTERM until the process has gone.
+            _ = signals.interrupt.recv() => tracing::warn!("received signal interrupt; not waiting for the shutdown"),
+        }
+        end_by(number)
+    })
+}
+
+/// Ends the process by a signal that arrives while the start blocks its thread, for example to read a large data directory.
+async fn end_blocked_start(mut signals: Signals) {
+    let (number, name) = signals.next().await;
+    sleep(START_ENDS_AFTER).await;
+    tracing::info!(signal = name, "received signal before the start was complete");
+    exit(i32::from(end_by(number).is_err()));
+}
+
+pub struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    pub fn listen() -> std::io::Result<Signals> {
+        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        Ok(Signals { interrupt, terminate })
+    }
+
+    /// The number and Go's name of a signal that stops the server.
+    pub async fn next(&mut self) -> (i32, &'static str) {
+        tokio::select! {
+            _ = self.interrupt.recv() => (SignalKind::interrupt().as_raw_value(), "interrupt"),
+            _ = self.terminate.recv() => (SignalKind::terminate().as_raw_value(), "terminated"),
+        }
+    }
+}
+
+/// Ends the process by the signal that stopped it, as etcd does. The first process of a container cannot, and exits with 0.
+/// So does the server that `cargo xtask pgo` builds to record a profile, which only an exit writes.
+pub fn end_by(signal: i32) -> Result<(), String> {
+    if std::process::id() == 1 || cfg!(profile_generate) {
+        return Ok(());
+    }
+    signal_hook::low_level::emulate_default_handler(signal).map_err(|error| error.to_string())
+}

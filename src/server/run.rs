@@ -1,0 +1,447 @@
+//! Starts and stops a member.
+use super::{
+    forcing::Forcing,
+    listen::{Listeners, asynchronous, sockets},
+    notices,
+};
+use crate::{
+    config::{self, Settings},
+    data_dir::{import, wal_dir},
+    discovery::{self, Found},
+    go::format_duration,
+    process::notify::Notifier,
+};
+use detcd_core::{Config, Retention, quota, version};
+use detcd_driver::{Fault, Node};
+use detcd_runtime_tokio::{
+    Running, Tokio,
+    disk::DataDir,
+    grpc::Services,
+    http::{self, Clients, Handler, Kind, Metrics, Traffic, v2},
+    net::{self, Dialer, Net},
+    observe::Observers,
+    recorder::Recorder,
+    reload::{Reload, Reloader},
+    serve_peers,
+    stop::{self, Stop},
+    threads::Reactors,
+};
+use std::{
+    fs::File,
+    future::poll_fn,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    thread,
+    time::Duration,
+};
+use tokio::{task::JoinHandle, time::timeout};
+
+/// Time for the last answers and for the peers' connections when the member has stopped.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wait for the data directory after which systemd is told.
+const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+
+pub struct Member {
+    pub node: Node<Tokio>,
+    /// TCP addresses of the client port.
+    pub client_addresses: Vec<SocketAddr>,
+    net: Net,
+    stop: Stop,
+    reactors: Arc<Reactors>,
+    clients: Vec<JoinHandle<()>>,
+    observers: Option<Arc<Observers>>,
+    recorder: Option<Recorder>,
+    /// Keeps etcd from starting on the same directory.
+    _backend: Option<File>,
+    peers: Vec<JoinHandle<()>>,
+    reloader: Reloader,
+    data_dir: PathBuf,
+}
+
+/// Starts a member. It serves peers at once, and clients when it has published its attributes to the cluster. The error is for
+/// the operator.
+pub async fn start(
+    settings: &Settings,
+    listeners: &Listeners,
+    reactors: Arc<Reactors>,
+) -> Result<Member, String> {
+    start_with(settings, listeners, reactors, &Notifier::default()).await
+}
+
+/// Like [`start`], and tells systemd what the start does.
+pub async fn start_with(
+    settings: &Settings,
+    listeners: &Listeners,
+    reactors: Arc<Reactors>,
+    notifier: &Notifier,
+) -> Result<Member, String> {
+    let folder = &settings.data_dir;
+    // Even the attempt to lock a directory changes the folders that it links to.
+    let is_copy = wal_dir::check(folder, settings.wal_dir.as_deref())?;
+    let mut disk = open(folder, notifier).await?;
+    let working = notifier.working("Reading the data directory", reactors.first()).await;
+    if settings.unsafe_no_fsync {
+        tracing::warn!("--unsafe-no-fsync disables fsync: a failure of the machine will cause data loss");
+        disk = disk.without_sync();
+    }
+    let observers = settings.observation.observers(reactors.first())?;
+    // Needs the directory's lock: binding replaces the sockets of a running member.
+    let certificates = &listeners.certificates;
+    let (client_tls, peer_tls) = (certificates.client.as_ref(), certificates.peer.as_ref());
+    let peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, &reactors)?;
+    let client_sockets = sockets(&settings.listen_client_urls, client_tls, &reactors)?;
+    let client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, &reactors)?;
+    let metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, &reactors)?;
+    // The driver's errors have placeholders for paths and URLs.
+    let located = |fault: Fault| {
+        let urls = settings.advertise_peer_urls.join(",");
+        fault.0.replace("<data-dir>", &folder.display().to_string()).replace("<peer-urls>", &urls)
+    };
+    // As in etcd.
+    let wait_max = Duration::from_secs(1) + Duration::from_millis(settings.election_ms);
+    let mut dialer = Dialer {
+        tls: peer_tls.cloned(),
+        read_timeout: settings.raft_read_timeout,
+        write_timeout: settings.raft_write_timeout,
+        ..Dialer::from(wait_max)
+    };
+    // The import needs the lock of this file, which the member takes over afterwards.
+    disk.release_backend();
+    import::in_place(folder, settings.wal_dir.as_deref(), is_copy, &dialer).await?;
+    let mut backend = import::backend_file(folder, false)?;
+    let owner = detcd_driver::owner(&disk).await.map_err(located)?;
+    let (stop, stopping) = stop::stop();
+    let (opener, opening) = net::opening();
+    let mut peers = Vec::new();
+    for (listener, security) in asynchronous(&listeners.peer, &reactors)?.into_iter().chain(peer_sockets) {
+        let address = listener.to_string();
+        peers.push((address, serve_peers(listener, security, opening.clone(), stopping.clone())));
+    }
+    let found = find_cluster(settings, owner.is_some(), notifier).await?;
+    let settings = found.as_ref().map_or(settings, |found| &found.settings);
+    dialer.server_name = found.as_ref().and_then(|found| found.server_name.clone());
+    let identity = match owner {
+        Some(owner) => Some(owner),
+        // The others are starting too, and do not answer yet.
+        None if found.as_ref().is_some_and(|found| found.is_founder) => None,
+        None => {
+            if !settings.initial_cluster_is_new {
+                notifier.status("Joining the cluster").await;
+            }
+            // Members that start together ask each other.
+            tokio::select! {
+                identity = settings.identity(&dialer) => identity?,
+                () = serve_all(&mut peers) => return Err("the peer port was closed".to_string()),
+            }
+        }
+    };
+    let forcing = Arc::new(Forcing::new(settings, owner.is_some())?);
+    let mut config = settings.core_config(identity)?;
+    config.force_new_cluster = forcing.is_due;
+    let (authentication, signer) = settings.authentication()?;
+    log_settings(settings, &config, owner.is_some());
+    let identity = net::Identity {
+        member: config.me.id,
+        cluster: config.cluster_id,
+        peer_urls: settings.advertise_peer_urls.clone(),
+    };
+    tracing::info!(
+        "local-member-id" = %identity.member,
+        "cluster-id" = %identity.cluster,
+        "{}",
+        if owner.is_some() { "restarting local member" } else { "starting local member" }
+    );
+    if forcing.is_due {
+        tracing::warn!("forced a new one-member cluster from the existing data");
+    }
+    let net = Net::new(identity, dialer, reactors.first().clone());
+    let recorder = config::recording::start(settings.observation.recording.as_ref())?;
+    let runtime = Tokio::recorded(disk, net.clone(), reactors.clone(), recorder.clone());
+    let node = detcd_runtime_tokio::start(runtime, config, authentication).await.map_err(located)?;
+    drop(working);
+    notices::log_limits(settings);
+    notices::log_skipped_defragmentation(&node, settings);
+    if backend.is_none() {
+        backend = import::backend_file(folder, true)?;
+    }
+
+    let mut reloads = certificates.reloads();
+    reloads.extend(signer.map(|signer| signer as Arc<dyn Reload>));
+    opener.open(net.clone(), node.clone());
+    let serve = |(address, serving)| {
+        tracing::info!(address, "serving peer traffic");
+        reactors.first().spawn(serving)
+    };
+    let peers = peers.into_iter().map(serve).collect();
+    tracing::info!(
+        "local-member-id" = %node.config().me.id,
+        "initial-advertise-peer-urls" = ?settings.advertise_peer_urls,
+        "listen-peer-urls" = ?settings.listen_peer_urls,
+        "advertise-client-urls" = ?settings.advertise_client_urls,
+        "listen-client-urls" = ?settings.listen_client_urls,
+        "listen-metrics-urls" = ?settings.listen_metrics_urls,
+        "now serving peer/client/metrics"
+    );
+    let mut services = Services::new(node.clone(), stopping.clone(), settings.extensive_metrics)
+        .warning_after(settings.slow_request);
+    if let Some(observers) = &observers {
+        services = services.observed_by(observers.clone());
+    }
+    let metrics = Metrics::new(&services, net.clone(), reloads.clone()).map_err(|error| error.to_string())?;
+    let metrics = Arc::new(metrics);
+    let v2 = settings.enable_v2.then(|| v2::Api::start(node.clone(), net.clone(), reactors.first()));
+    let handler = |kind| {
+        let handler = Handler::new(services.clone(), settings.access.clone(), metrics.clone(), kind);
+        handler.with_v2(v2.clone())
+    };
+    let client_listeners = asynchronous(&listeners.client, &reactors)?.into_iter().chain(client_sockets);
+    let http_listeners =
+        asynchronous(&listeners.client_http, &reactors)?.into_iter().chain(client_http_sockets);
+    let is_split = !settings.listen_client_http_urls.is_empty();
+    let for_clients = if is_split { Traffic::Grpc } else { Traffic::All };
+    let all = client_listeners.map(|listener| (listener, for_clients));
+    let all = all.chain(http_listeners.map(|listener| (listener, Traffic::Http)));
+    let (mut clients, mut client_addresses) = (Vec::new(), Vec::new());
+    for ((listener, security), traffic) in all {
+        let address = listener.to_string();
+        client_addresses.extend(listener.address());
+        let is_first = clients.is_empty();
+        let kind = Clients {
+            traffic,
+            gateway: settings.enable_grpc_gateway,
+            certificates_name_users: settings.tls.client.client_cert_auth,
+        };
+        let (node, handler) = (node.clone(), handler(Kind::Clients(kind)));
+        let (connection_reactors, mut stopping) = (reactors.clone(), stopping.clone());
+        let (limits, forcing) = (settings.transport, forcing.clone());
+        clients.push(reactors.first().spawn(async move {
+            tokio::select! {
+                () = async { node.ready().await; forcing.acted().await } => {}
+                () = stopping.drained() => return,
+            }
+            if is_first {
+                let Config { me, cluster_id, .. } = node.config();
+                tracing::info!(
+                    "local-member-id" = %me.id,
+                    "local-member-attributes" =
+                        format!("{{Name:{} ClientURLs:[{}]}}", me.name, me.client_urls.join(" ")),
+                    "cluster-id" = %cluster_id,
+                    "published local member to cluster through raft"
+                );
+            }
+            tracing::info!("ready to serve client requests");
+            let traffic = traffic.name();
+            match security.tls() {
+                Some(_) => tracing::info!(traffic, address, "serving client traffic securely"),
+                None => tracing::info!(
+                    traffic,
+                    address,
+                    "serving client traffic insecurely; this is strongly discouraged!"
+                ),
+            }
+            http::serve(listener, security, handler, connection_reactors, stopping, limits).await;
+        }));
+    }
+    for (listener, security) in
+        asynchronous(&listeners.metrics, &reactors)?.into_iter().chain(metrics_sockets)
+    {
+        tracing::info!(address = %listener, "serving metrics");
+        let (handler, connection_reactors) = (handler(Kind::Metrics), reactors.clone());
+        let limits = settings.transport;
+        let pages = http::serve(listener, security, handler, connection_reactors, stopping.clone(), limits);
+        clients.push(reactors.first().spawn(pages));
+    }
+    let reloader = Reloader::start(reloads).map_err(|error| error.to_string())?;
+    let data_dir = folder.clone();
+    Ok(Member {
+        node,
+        client_addresses,
+        net,
+        stop,
+        reactors,
+        clients,
+        observers,
+        recorder,
+        peers,
+        reloader,
+        data_dir,
+        _backend: backend,
+    })
+}
+
+/// Serves the peer sockets on this task until one is closed.
+async fn serve_all(peers: &mut [(String, Running<()>)]) {
+    poll_fn(|context| {
+        let is_closed = peers.iter_mut().any(|(_, serving)| serving.as_mut().poll(context).is_ready());
+        if is_closed { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+/// Finds the members of a new cluster, if DNS or the discovery service has them.
+async fn find_cluster(
+    settings: &Settings,
+    has_data: bool,
+    notifier: &Notifier,
+) -> Result<Option<Found>, String> {
+    if !settings.discovery.is_given() {
+        return Ok(None);
+    }
+    if has_data {
+        if !settings.discovery.endpoints.is_empty() {
+            tracing::warn!(
+                "discovery token is ignored since cluster already initialized; valid logs are found"
+            );
+        }
+        return Ok(None);
+    }
+    notifier.status("Looking for the other members of the new cluster").await;
+    discovery::find_cluster(settings).await
+}
+
+/// Locks the data directory. Waits while another process holds it.
+async fn open(folder: &Path, notifier: &Notifier) -> Result<DataDir, String> {
+    let mut opened = pin!(DataDir::open_when_free(folder));
+    let soon = timeout(LOCK_PATIENCE, &mut opened).await;
+    let disk = match soon {
+        Ok(disk) => disk,
+        Err(_) => {
+            notifier.status("Waiting for another process to release the data directory").await;
+            opened.await
+        }
+    };
+    disk.map_err(|error| format!("cannot access data directory: {error}"))
+}
+
+/// Logs the line that tools read the settings from, with etcd's fields in etcd's order.
+fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    let retention = match config.auto_compaction {
+        None => 0,
+        Some(Retention::Period(span)) => span.0,
+        // As in etcd, a number of revisions is shown as nanoseconds.
+        Some(Retention::Revisions { kept, .. }) => kept.unsigned_abs(),
+    };
+    let retention = format_duration(Duration::from_nanos(retention));
+    let discovery = &settings.discovery;
+    tracing::info!(
+        "etcd-version" = %version::SERVER,
+        "detcd-version" = env!("CARGO_PKG_VERSION"),
+        "git-sha" = config::git_sha(),
+        "go-version" = config::GO_VERSION,
+        "go-os" = std::env::consts::OS,
+        "go-arch" = config::go_arch(),
+        "max-cpu-set" = cpus,
+        "max-cpu-available" = cpus,
+        "member-initialized" = is_initialized,
+        name = settings.name,
+        "data-dir" = %settings.data_dir.display(),
+        "wal-dir" = %settings.wal_dir.as_deref().unwrap_or(Path::new("")).display(),
+        "member-dir" = %settings.data_dir.join("member").display(),
+        "force-new-cluster" = settings.force_new_cluster,
+        "heartbeat-interval" = format_duration(Duration::from_millis(settings.heartbeat_ms)),
+        "election-timeout" = format_duration(Duration::from_millis(settings.election_ms)),
+        "snapshot-count" = config.snapshot_count,
+        "snapshot-catchup-entries" = config.snapshot_catchup_entries,
+        "initial-advertise-peer-urls" = ?settings.advertise_peer_urls,
+        "listen-peer-urls" = ?settings.listen_peer_urls,
+        "advertise-client-urls" = ?settings.advertise_client_urls,
+        "listen-client-urls" = ?settings.listen_client_urls,
+        "listen-metrics-urls" = ?settings.listen_metrics_urls,
+        cors = ?settings.access.origins,
+        "host-whitelist" = ?settings.access.hosts,
+        "initial-cluster" = settings.initial_cluster,
+        "initial-cluster-state" = if settings.initial_cluster_is_new { "new" } else { "existing" },
+        "initial-cluster-token" = settings.initial_cluster_token,
+        "quota-backend-bytes" = quota::effective(settings.quota_backend_bytes),
+        "max-request-bytes" = settings.max_request_bytes,
+        "max-concurrent-streams" = settings.transport.concurrent_streams,
+        "pre-vote" = settings.pre_vote,
+        "initial-corrupt-check" = config.initial_corrupt_check,
+        "corrupt-check-time-interval" = format_duration(settings.corrupt_check_interval),
+        "compact-check-time-interval" = format_duration(settings.compact_hash_check_interval),
+        "auto-compaction-mode" = settings.auto_compaction_mode,
+        "auto-compaction-retention" = retention,
+        "auto-compaction-interval" = retention,
+        "discovery-token" = discovery.token,
+        "discovery-endpoints" = discovery.endpoints.join(","),
+        "discovery-dial-timeout" = format_duration(discovery.dial_timeout),
+        "discovery-request-timeout" = format_duration(discovery.request_timeout),
+        "discovery-keepalive-time" = format_duration(discovery.keepalive_time),
+        "discovery-keepalive-timeout" = format_duration(discovery.keepalive_timeout),
+        "discovery-insecure-transport" = discovery.insecure_transport,
+        "discovery-insecure-skip-tls-verify" = discovery.files.skip_verify,
+        "discovery-cert" = discovery.files.cert,
+        "discovery-key" = discovery.files.key,
+        "discovery-cacert" = discovery.files.cacert,
+        // A password can follow.
+        "discovery-user" = discovery.user.split(':').next(),
+        "max-learners" = settings.max_learners,
+        "enable-v2" = settings.enable_v2,
+        "enable-pprof" = settings.observation.enable_pprof,
+        "enable-distributed-tracing" = settings.observation.tracing.is_some(),
+        "audit-log" = settings.observation.audit_log,
+        "v2-deprecation" = "write-only",
+        "starting an etcd server"
+    );
+}
+
+impl Member {
+    /// Reads certificates and keys again, even if their files look unchanged.
+    pub async fn reload(&self) {
+        self.reloader.reload_all().await;
+    }
+
+    /// Waits until the member has published its attributes to the cluster and serves clients.
+    pub async fn ready(&self) {
+        self.node.ready().await;
+    }
+
+    /// Finishes pending calls, transfers the leadership, and returns when the log is synced and all connections are closed.
+    pub async fn stop(self) {
+        let me = self.node.config().me.clone();
+        let log = |text| {
+            tracing::info!(
+                name = me.name,
+                "data-dir" = %self.data_dir.display(),
+                "advertise-peer-urls" = ?me.peer_urls,
+                "advertise-client-urls" = ?me.client_urls,
+                "{text}"
+            );
+        };
+        log("closing etcd server");
+        // Connections take no new calls. The member serves until the others have ended, so that each gets its true answer.
+        self.stop.drain();
+        self.node.end_watches();
+        let mut clients = pin!(ended(self.clients));
+        let request_timeout = Duration::from_nanos(self.node.config().request_timeout().as_nanos());
+        let has_drained = timeout(request_timeout, &mut clients).await.is_ok();
+        self.node.stop().await;
+        if !has_drained {
+            timeout(CLOSE_TIMEOUT, clients).await.ok();
+        }
+        // Closes the remaining connections.
+        self.stop.cut();
+        // These tasks remove the files of Unix sockets.
+        timeout(CLOSE_TIMEOUT, ended(self.peers)).await.ok();
+        if let Some(observers) = self.observers {
+            observers.flush().await;
+        }
+        if let Some(recorder) = &self.recorder {
+            recorder.finish();
+        }
+        self.net.shutdown();
+        log("closed etcd server");
+        drop(self.reactors);
+    }
+}
+
+async fn ended(tasks: Vec<JoinHandle<()>>) {
+    for task in tasks {
+        // A task that panicked has ended too.
+        task.await.ok();
+    }
+}
