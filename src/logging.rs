@@ -3,7 +3,6 @@
 mod journal;
 mod rotation;
 
-use crate::config::Values;
 use detcd_runtime_tokio::{clock, log::FIELDS, recorder};
 use journal::Journal;
 pub(crate) use rotation::{RotatedFile, Rotation};
@@ -30,9 +29,26 @@ use tracing_subscriber::{
 /// The field of events after which the process exits.
 const FATAL: &str = "fatal";
 
+/// The logging flags, not checked yet.
+pub struct Flags<'a> {
+    pub level: &'a str,
+    pub format: &'a str,
+    /// The names of the outputs, separated by commas.
+    pub outputs: &'a str,
+    /// The settings of the rotation in JSON; `None` disables it.
+    pub rotation: Option<&'a str>,
+}
+
+impl Flags<'_> {
+    /// Logs JSON to standard error, as a member does by default.
+    pub fn with_level(level: &str) -> Flags<'_> {
+        Flags { level, format: "json", outputs: "stderr", rotation: None }
+    }
+}
+
 /// Installs the logger of the process. With invalid settings it fails, and the logger writes to standard error.
-pub fn start(values: &Values) -> Result<(), String> {
-    let (settings, error) = match Settings::from_values(values) {
+pub fn start(flags: &Flags<'_>) -> Result<(), String> {
+    let (settings, error) = match Settings::from_flags(flags) {
         Ok(settings) => (settings, None),
         Err(error) => (Settings::default(), Some(error)),
     };
@@ -76,28 +92,28 @@ impl Default for Settings {
 
 impl Settings {
     /// Errors have etcd's texts.
-    fn from_values(values: &Values) -> Result<Settings, String> {
-        let format = match values.text("log-format") {
+    fn from_flags(flags: &Flags<'_>) -> Result<Settings, String> {
+        let format = match flags.format {
             "json" | "" => Format::Json,
             "console" => Format::Console,
             other => return Err(format!("unknown log format: {other}, supported values json, console")),
         };
-        let names = values.text("log-outputs").split(',').map(str::trim).filter(|name| !name.is_empty());
+        let names = flags.outputs.split(',').map(str::trim).filter(|name| !name.is_empty());
         let names: Vec<&str> = names.collect();
         let mut rotation = None;
-        if values.switch("enable-log-rotation") {
+        if let Some(json) = flags.rotation {
             if names.iter().filter(|name| !STREAMS.contains(name)).count() != 1 {
                 return Err(
                     "--log-outputs requires a single file path when --log-rotate-config-json is defined"
                         .to_string(),
                 );
             }
-            rotation = Some(Rotation::parse(values.text("log-rotation-config-json"))?);
+            rotation = Some(Rotation::parse(json)?);
         }
         let open =
             |name| output(name, rotation).map_err(|error| format!("cannot open log output {name}: {error}"));
         Ok(Settings {
-            filter: level(values.text("log-level"))?,
+            filter: level(flags.level)?,
             format,
             outputs: names.into_iter().map(open).collect::<Result<_, _>>()?,
         })
@@ -290,6 +306,7 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{FLAGS, Values};
 
     #[test]
     fn level_names_are_case_insensitive() {
@@ -355,8 +372,8 @@ mod tests {
             ),
         ] {
             let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-            let values = Values::parse(crate::config::FLAGS, &args).unwrap();
-            assert_eq!(Settings::from_values(&values).map(|_| ()), Err(why.to_string()));
+            let values = Values::parse(FLAGS, &args).unwrap();
+            assert_eq!(Settings::from_flags(&values.logging()).map(|_| ()), Err(why.to_string()));
         }
     }
 }

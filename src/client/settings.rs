@@ -1,4 +1,4 @@
-//! The global settings of etcdctl: the flags combined with environment and defaults.
+//! A client's endpoints, timeouts, limits and credentials.
 
 use std::time::Duration;
 
@@ -7,7 +7,6 @@ use detcd_runtime_tokio::tls::ClientFiles;
 
 use super::address::Address;
 use crate::cli::Exit;
-use crate::ctl::print::Printer;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
@@ -20,11 +19,8 @@ pub enum Identity {
 pub struct Settings {
     /// As given; outputs show them unchanged.
     pub endpoints: Vec<String>,
-    pub printer: Printer,
     pub dial_timeout: Duration,
     pub command_timeout: Duration,
-    /// `--command-timeout` or its variable is set.
-    pub is_timeout_given: bool,
     pub keepalive_time: Duration,
     pub keepalive_timeout: Duration,
     pub request_limit: usize,
@@ -32,8 +28,6 @@ pub struct Settings {
     pub identity: Identity,
     /// Set if the flags ask for TLS. Without it, `https` endpoints use the system's authorities.
     pub tls: Option<ClientTls>,
-    /// `ETCDCTL_CLUSTER`, the variable of `endpoint --cluster`.
-    pub cluster: Option<bool>,
 }
 
 impl Settings {

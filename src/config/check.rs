@@ -17,8 +17,7 @@ const SECRETS: [&str; 2] = ["discovery-password", "discovery-user"];
 
 pub fn run(command: Values) -> ExitCode {
     // Some checks log the cause of their error.
-    let quiet = ["--log-level=error", "--log-outputs=stderr"].map(str::to_string);
-    let quiet = Values::parse(FLAGS, &quiet).expect("the flags are valid");
+    let quiet = logging::Flags::with_level("error");
     let report = logging::start(&quiet).and_then(|()| report(command, std::env::vars_os().collect()));
     match report {
         Ok(Report { settings, remarks }) => {

@@ -1,6 +1,6 @@
-//! Settings of profiles, traces, the audit log and the flight recorder.
+//! Settings of the log, profiles, traces, the audit log and the recorder.
 use super::{Values, recording};
-use crate::logging::{RotatedFile, Rotation};
+use crate::logging::{self, RotatedFile, Rotation};
 use detcd_runtime_tokio::{
     observe::{
         Collector, Observers,
@@ -33,6 +33,17 @@ pub struct Tracing {
     pub collector: Collector,
     /// Of a million traces that begin here.
     pub sampled: u32,
+}
+
+impl Values {
+    pub(crate) fn logging(&self) -> logging::Flags<'_> {
+        logging::Flags {
+            level: self.text("log-level"),
+            format: self.text("log-format"),
+            outputs: self.text("log-outputs"),
+            rotation: self.switch("enable-log-rotation").then(|| self.text("log-rotation-config-json")),
+        }
+    }
 }
 
 impl Observation {

@@ -40,17 +40,15 @@ impl AlarmCommand {
         match self {
             AlarmCommand::List(args) => {
                 reject_args("list", &args.words)?;
-                let settings = context.settings()?;
-                let mut client = Client::open(&settings, Timeout::Command).await?;
+                let (mut client, printer) = context.connect(Timeout::Command).await?;
                 let response = client.alarm(AlarmRequest::default()).await?;
-                settings.printer.print(Reply::Alarm(&response))
+                printer.print(Reply::Alarm(&response))
             }
             AlarmCommand::Disarm(args) => {
                 reject_args("disarm", &args.words)?;
-                let settings = context.settings()?;
-                let mut client = Client::open(&settings, Timeout::Command).await?;
+                let (mut client, printer) = context.connect(Timeout::Command).await?;
                 let response = disarm_all(&mut client).await?;
-                settings.printer.print(Reply::Alarm(&response))
+                printer.print(Reply::Alarm(&response))
             }
             AlarmCommand::Unknown(_) => context.show_help("alarm"),
         }

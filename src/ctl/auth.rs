@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 
 use super::context::Context;
-use super::print::{AuthReply, Reply};
+use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
-use crate::client::{CallError, Client, Settings, Timeout, error::ROOT_ROLE_MISSING};
+use crate::client::{CallError, Client, Timeout, error::ROOT_ROLE_MISSING};
 
 /// Enable or disable authentication
 #[derive(Debug, Subcommand)]
@@ -33,32 +33,30 @@ impl AuthCommand {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         match self {
             AuthCommand::Enable(args) => {
-                let (_, mut client) = open(context, "enable", &args).await?;
+                let (mut client, _) = open(context, "enable", &args).await?;
                 enable(&mut client).await?;
                 write_out(b"Authentication Enabled\n")
             }
             AuthCommand::Disable(args) => {
-                let (_, mut client) = open(context, "disable", &args).await?;
+                let (mut client, _) = open(context, "disable", &args).await?;
                 client.auth_disable().await?;
                 write_out(b"Authentication Disabled\n")
             }
             AuthCommand::Status(args) => {
-                let (settings, mut client) = open(context, "status", &args).await?;
+                let (mut client, printer) = open(context, "status", &args).await?;
                 let response = client.auth_status().await?;
-                settings.printer.print(Reply::Auth(AuthReply::Status(&response)))
+                printer.print(Reply::Auth(AuthReply::Status(&response)))
             }
             AuthCommand::Unknown(_) => context.show_help("auth"),
         }
     }
 }
 
-async fn open(context: &Context, command: &str, args: &NoArgs) -> Result<(Settings, Client), Exit> {
+async fn open(context: &Context, command: &str, args: &NoArgs) -> Result<(Client, Printer), Exit> {
     if !args.words.is_empty() {
         return Err(Exit::bad_args(format!("auth {command} command does not accept any arguments")));
     }
-    let settings = context.settings()?;
-    let client = Client::open(&settings, Timeout::Command).await?;
-    Ok((settings, client))
+    context.connect(Timeout::Command).await
 }
 
 async fn enable(client: &mut Client) -> Result<(), CallError> {

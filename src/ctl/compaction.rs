@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::CompactionRequest;
 
 use super::context::Context;
 use crate::cli::{Exit, write_out};
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::go;
 
 const AFTER_HELP: &str = "\
@@ -35,8 +35,7 @@ impl CompactionArgs {
             return Err(Exit::bad_args("compaction command needs 1 argument"));
         };
         let revision = go::parse_int(&word.to_string_lossy(), 10).map_err(Exit::error)?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, _) = context.connect(Timeout::Command).await?;
         client.compact(CompactionRequest { revision, physical: self.physical }).await?;
         write_out(format!("compacted revision {revision}\n").as_bytes())
     }

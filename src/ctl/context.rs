@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 
 use super::globals;
-use super::globals::GlobalArgs;
+use super::globals::{GlobalArgs, Options};
+use super::print::Printer;
 use crate::cli::{Exit, write_out};
-use crate::client::Settings;
+use crate::client::{Client, Timeout};
 
 /// The global part of a command line.
 pub struct Context {
@@ -21,15 +22,21 @@ pub struct Context {
 impl Context {
     /// Combines the global flags with the environment. Commands call this after they have parsed their own arguments, whose
     /// errors come first.
-    pub fn settings(&self) -> Result<Settings, Exit> {
-        self.settings_with(&self.globals)
+    pub fn options(&self) -> Result<Options, Exit> {
+        self.options_with(&self.globals)
     }
 
-    /// Like [`Context::settings`], with other flags.
-    pub fn settings_with(&self, globals: &GlobalArgs) -> Result<Settings, Exit> {
-        let settings = globals.resolve(&|name| std::env::var_os(name))?;
+    /// Like [`Context::options`], with other flags.
+    pub fn options_with(&self, globals: &GlobalArgs) -> Result<Options, Exit> {
+        let options = globals.resolve(&|name| std::env::var_os(name))?;
         globals::warn_unknown_variables(std::env::vars_os().map(|(name, _)| name), &self.command);
-        Ok(settings)
+        Ok(options)
+    }
+
+    /// Opens a client as the global flags say. Returns it with the printer for its responses.
+    pub async fn connect(&self, timeout: Timeout) -> Result<(Client, Printer), Exit> {
+        let Options { settings, printer, .. } = self.options()?;
+        Ok((Client::open(&settings, timeout).await?, printer))
     }
 
     /// Prints a command's help, as etcdctl does for an unknown subcommand.

@@ -22,7 +22,7 @@ pub struct DefragArgs {
 
 impl DefragArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
-        let settings = context.settings()?;
+        let settings = context.options()?.settings;
         let mut failed = false;
         for endpoint in endpoint::chosen(&settings, self.cluster).await? {
             let mut client = endpoint::open(&settings, &endpoint).await?;

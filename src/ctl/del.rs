@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::DeleteRangeRequest;
 use super::context::Context;
 use super::print::Reply;
 use crate::cli::{Exit, error_line};
-use crate::client::{Client, KeySpan, Timeout};
+use crate::client::{KeySpan, Timeout};
 use crate::go;
 
 /// Time to interrupt a range deletion without `--range`.
@@ -50,10 +50,9 @@ pub struct DelArgs {
 impl DelArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let request = self.request().await?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let response = client.delete_range(request).await?;
-        settings.printer.print(Reply::Del(&response))
+        printer.print(Reply::Del(&response))
     }
 
     /// Builds the request, after a pause if the range may be a mistake. `txn` uses this for its `del` lines.

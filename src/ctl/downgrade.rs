@@ -9,7 +9,7 @@ use detcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use super::context::Context;
 use super::print::Reply;
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 
 /// Downgrade related commands
 #[derive(Debug, Subcommand)]
@@ -53,11 +53,10 @@ impl DowngradeCommand {
             DowngradeCommand::Cancel(_) => (DowngradeAction::Cancel, "cancel", String::new()),
             DowngradeCommand::Unknown(_) => return context.show_help("downgrade"),
         };
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let request = DowngradeRequest { action: action.into(), version };
         let response = client.downgrade(request).await?;
-        settings.printer.print(Reply::Downgrade { action: name, response: &response })
+        printer.print(Reply::Downgrade { action: name, response: &response })
     }
 }
 

@@ -9,10 +9,11 @@ use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use detcd_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
 
 use super::context::Context;
+use super::globals::Options;
 use super::print::{Printer, Reply};
 use super::session::Session;
 use crate::cli::Exit;
-use crate::client::{CallError, Client, Settings, Timeout};
+use crate::client::{CallError, Client, Timeout};
 
 /// In seconds, as in etcdctl.
 const TTL: i64 = 60;
@@ -43,17 +44,18 @@ impl ElectArgs {
         match (self.listen, proposal) {
             (true, Some(_)) => Err(Exit::bad_args("proposal given but -l is set")),
             (false, None) => Err(Exit::bad_args("no proposal argument but -l not set")),
-            (true, None) => observe(name, &context.settings()?).await,
-            (false, Some(proposal)) => campaign(name, proposal, &context.settings()?).await,
+            (true, None) => observe(name, context).await,
+            (false, Some(proposal)) => campaign(name, proposal, context).await,
         }
     }
 }
 
-async fn observe(name: Bytes, settings: &Settings) -> Result<(), Exit> {
-    let mut session = Session::open(settings, TTL, Exit::interrupted).await?;
-    let mut client = Client::open(settings, Timeout::None).await?;
+async fn observe(name: Bytes, context: &Context) -> Result<(), Exit> {
+    let Options { settings, printer, .. } = context.options()?;
+    let mut session = Session::open(&settings, TTL, Exit::interrupted).await?;
+    let mut client = Client::open(&settings, Timeout::None).await?;
     tokio::select! {
-        lost = print_leaders(&mut client, name, &settings.printer) => Err(lost),
+        lost = print_leaders(&mut client, name, &printer) => Err(lost),
         held = session.hold() => if held { Ok(()) } else { Err(Exit::interrupted("elect: observer lost")) },
     }
 }
@@ -87,8 +89,9 @@ async fn print_leaders(client: &mut Client, name: Bytes, printer: &Printer) -> E
     }
 }
 
-async fn campaign(name: Bytes, proposal: Bytes, settings: &Settings) -> Result<(), Exit> {
-    let mut session = Session::open(settings, TTL, Exit::interrupted).await?;
+async fn campaign(name: Bytes, proposal: Bytes, context: &Context) -> Result<(), Exit> {
+    let Options { settings, printer, .. } = context.options()?;
+    let mut session = Session::open(&settings, TTL, Exit::interrupted).await?;
     let elected = session
         .unless_interrupted(async |client, lease| {
             client.campaign(CampaignRequest { name, lease, value: proposal }).await
@@ -98,7 +101,7 @@ async fn campaign(name: Bytes, proposal: Bytes, settings: &Settings) -> Result<(
     let leader = elected.leader.unwrap_or_default();
     let request = RangeRequest { key: leader.key.clone(), ..Default::default() };
     let pair = session.client.range(request).await.map_err(Exit::interrupted)?;
-    settings.printer.print(Reply::Get(&pair))?;
+    printer.print(Reply::Get(&pair))?;
     if !session.hold().await {
         return Err(Exit::interrupted("elect: session expired"));
     }

@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use super::context::Context;
 use super::print::{Format, Reply};
 use crate::cli::Exit;
-use crate::client::{Client, KeySpan, Timeout};
+use crate::client::{KeySpan, Timeout};
 use crate::go;
 
 const AFTER_HELP: &str = "\
@@ -81,20 +81,19 @@ pub struct GetArgs {
 impl GetArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let request = self.request()?;
-        let mut printer = context.settings()?;
-        let mut client = Client::open(&printer, Timeout::Command).await?;
+        let (mut client, mut printer) = context.connect(Timeout::Command).await?;
         let response =
             if self.stream { client.range_stream(request).await? } else { client.range(request).await? };
-        if self.count_only && printer.printer.format != Format::Fields {
+        if self.count_only && printer.format != Format::Fields {
             return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));
         }
         if self.print_value_only {
-            if printer.printer.format != Format::Simple {
+            if printer.format != Format::Simple {
                 return Err(Exit::bad_args("print-value-only is only for `--write-out=simple`"));
             }
-            printer.printer.value_only = true;
+            printer.value_only = true;
         }
-        printer.printer.print(Reply::Get(&response))
+        printer.print(Reply::Get(&response))
     }
 
     /// Builds the request. `txn` uses this for its `get` lines.

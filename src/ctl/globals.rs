@@ -13,8 +13,8 @@ use super::password;
 use super::print::{Format, Printer};
 use crate::cli::{Exit, error_line};
 use crate::client::{Identity, Settings, open_tls};
-use crate::discovery::srv;
-use crate::{dns, go};
+use crate::dns::{self, srv};
+use crate::go;
 
 /// The flags as given.
 #[derive(Args, Clone, Debug, Default)]
@@ -83,6 +83,17 @@ pub struct GlobalArgs {
     /// Accept insecure SRV records describing cluster endpoints [default: true]
     #[arg(long, global = true)]
     insecure_discovery: Option<bool>,
+}
+
+/// The global flags, combined with their variables and defaults.
+#[derive(Debug)]
+pub struct Options {
+    pub settings: Settings,
+    pub printer: Printer,
+    /// Whether `--command-timeout` or its variable is set.
+    pub is_timeout_given: bool,
+    /// `ETCDCTL_CLUSTER`, the variable of `endpoint --cluster`.
+    pub cluster: Option<bool>,
 }
 
 const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset \
@@ -165,7 +176,7 @@ impl GlobalArgs {
     }
 
     /// Combines the flags with the environment. Prints the result with `--debug`.
-    pub fn resolve(&self, lookup: Lookup<'_>) -> Result<Settings, Exit> {
+    pub fn resolve(&self, lookup: Lookup<'_>) -> Result<Options, Exit> {
         let mut resolver = FlagResolver { lookup, shown: Vec::new() };
         let given = (!self.endpoints.is_empty()).then(|| split_endpoints(&self.endpoints));
         let endpoints = resolver.fill(
@@ -214,18 +225,21 @@ impl GlobalArgs {
         }
         let identity = identity(user, password, token)?;
         let format = Format::parse(write_out.as_deref().unwrap_or("simple"))?;
-        Ok(Settings {
+        let settings = Settings {
             endpoints,
-            printer: Printer { format, hex, value_only: false },
             dial_timeout,
             command_timeout,
-            is_timeout_given,
             keepalive_time,
             keepalive_timeout,
             request_limit,
             response_limit,
             identity,
             tls: open_tls(&files, insecure_transport && !wants_tls)?,
+        };
+        Ok(Options {
+            settings,
+            printer: Printer { format, hex, value_only: false },
+            is_timeout_given,
             cluster,
         })
     }

@@ -14,7 +14,7 @@ struct Bare {
 }
 
 /// Combines a command line with an environment; both are separated by blanks.
-fn resolve(flags: &str, environment: &str) -> Result<Settings, Exit> {
+fn resolve(flags: &str, environment: &str) -> Result<Options, Exit> {
     let words = std::iter::once("test").chain(flags.split_whitespace());
     let matches = follow_cobra(Bare::command()).try_get_matches_from(words).unwrap();
     let variables: Vec<(&str, &str)> =
@@ -32,10 +32,10 @@ fn error(flags: &str, environment: &str) -> (u8, String) {
 
 #[test]
 fn the_defaults_are_etcdctls() {
-    let settings = resolve("", "").unwrap();
+    let Options { settings, printer, .. } = resolve("", "").unwrap();
     assert_eq!(settings.endpoints, ["127.0.0.1:2379"]);
-    assert_eq!(settings.printer.format, Format::Simple);
-    assert!(!settings.printer.hex);
+    assert_eq!(printer.format, Format::Simple);
+    assert!(!printer.hex);
     assert_eq!(settings.dial_timeout, Duration::from_secs(2));
     assert_eq!(settings.command_timeout, Duration::from_secs(5));
     assert_eq!((settings.request_limit, settings.response_limit), (2 << 20, i32::MAX as usize));
@@ -44,7 +44,7 @@ fn the_defaults_are_etcdctls() {
 
 #[test]
 fn endpoints_can_be_lists_and_repeated_flags() {
-    let endpoints = |flags, environment| resolve(flags, environment).unwrap().endpoints;
+    let endpoints = |flags, environment| resolve(flags, environment).unwrap().settings.endpoints;
     assert_eq!(endpoints("--endpoints a:1,b:2 --endpoints=c:3", ""), ["a:1", "b:2", "c:3"]);
     assert_eq!(endpoints("", "ETCDCTL_ENDPOINTS=a:1,b:2"), ["a:1", "b:2"]);
     assert_eq!(endpoints("--endpoints=,a:1,,b:2,", ""), ["a:1", "b:2"]);
@@ -56,13 +56,13 @@ fn endpoints_can_be_lists_and_repeated_flags() {
 
 #[test]
 fn variables_replace_missing_flags_and_conflict_with_given_ones() {
-    let settings =
+    let Options { settings, printer, cluster, .. } =
         resolve("--hex", "ETCDCTL_WRITE_OUT=json ETCDCTL_COMMAND_TIMEOUT=1m ETCDCTL_CLUSTER=true").unwrap();
-    assert_eq!((settings.printer.format, settings.printer.hex), (Format::Json, true));
+    assert_eq!((printer.format, printer.hex), (Format::Json, true));
     assert_eq!(settings.command_timeout, Duration::from_secs(60));
-    assert_eq!(settings.cluster, Some(true));
+    assert_eq!(cluster, Some(true));
     let ignored = resolve("", "ETCDCTL_COMMAND_TIMEOUT=soon ETCDCTL_HEX=yes").unwrap();
-    assert_eq!((ignored.command_timeout, ignored.printer.hex), (Duration::from_secs(5), false));
+    assert_eq!((ignored.settings.command_timeout, ignored.printer.hex), (Duration::from_secs(5), false));
     let (code, text) = error("-w json", "ETCDCTL_WRITE_OUT=json");
     assert_eq!(code, 1);
     assert!(text.contains("ETCDCTL_WRITE_OUT"), "{text}");
@@ -77,7 +77,7 @@ fn invalid_utf_8_in_the_endpoints_is_an_error() {
 
 #[test]
 fn a_user_needs_a_password() {
-    let identity = |flags, environment| resolve(flags, environment).unwrap().identity;
+    let identity = |flags, environment| resolve(flags, environment).unwrap().settings.identity;
     let root = |password: &str| Identity::User { name: "root".to_owned(), password: password.to_owned() };
     assert_eq!(identity("--user root:a:b", ""), root("a:b"));
     assert_eq!(identity("--user root --password pw", ""), root("pw"));
@@ -106,13 +106,13 @@ fn endpoints_of_a_domain_can_be_restricted_to_tls() {
     assert_eq!(found(true, &both).unwrap(), both);
     assert_eq!(found(false, &both).unwrap(), both[..1]);
     // Without a domain, no record is looked up.
-    let settings = resolve("--insecure-discovery=false --discovery-srv-name=s", "").unwrap();
+    let settings = resolve("--insecure-discovery=false --discovery-srv-name=s", "").unwrap().settings;
     assert_eq!(settings.endpoints, ["127.0.0.1:2379"]);
 }
 
 #[test]
 fn flags_and_variables_ask_for_tls() {
-    let has_tls = |flags, environment| resolve(flags, environment).unwrap().tls.is_some();
+    let has_tls = |flags, environment| resolve(flags, environment).unwrap().settings.tls.is_some();
     assert!(!has_tls("", ""));
     assert!(!has_tls("--insecure-transport --insecure-skip-tls-verify=false", ""));
     assert!(has_tls("--insecure-skip-tls-verify", ""));

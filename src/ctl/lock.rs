@@ -11,6 +11,7 @@ use detcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use detcd_proto::v3lockpb::LockRequest;
 
 use super::context::Context;
+use super::globals::Options;
 use super::print::Reply;
 use super::session::Session;
 use crate::cli::Exit;
@@ -41,7 +42,7 @@ impl LockArgs {
         let Some((name, command)) = self.words.split_first() else {
             return Err(Exit::bad_args("lock takes a lock name argument and an optional command to execute"));
         };
-        let settings = context.settings()?;
+        let Options { settings, printer, .. } = context.options()?;
         // etcdctl's default for an invalid TTL.
         let ttl = if self.ttl > 0 { self.ttl } else { 60 };
         let mut session = Session::open(&settings, ttl, Exit::from).await?;
@@ -63,7 +64,7 @@ impl LockArgs {
                 if pair.kvs.is_empty() {
                     return Err(Exit::error("lock lost on init"));
                 }
-                settings.printer.print(Reply::Get(&pair))?;
+                printer.print(Reply::Get(&pair))?;
                 if !session.hold().await {
                     return Err(Exit::error("session expired"));
                 }

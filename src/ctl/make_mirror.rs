@@ -78,7 +78,7 @@ impl MakeMirrorArgs {
         let [destination] = self.words.as_slice() else {
             return Err(Exit::bad_args("make-mirror takes one destination argument"));
         };
-        let settings = context.settings()?;
+        let settings = context.options()?.settings;
         let dest = self.dest_settings(&settings)?;
         let address = Address::parse(&destination.to_string_lossy())?;
         let copy = Client::open_at(&[address], &dest, Timeout::None).await?;

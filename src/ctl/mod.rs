@@ -28,7 +28,7 @@ mod options;
 #[cfg(test)]
 mod order_tests;
 mod password;
-pub(crate) mod print;
+mod print;
 mod put;
 mod role;
 mod session;

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::context::Context;
 use super::endpoint;
+use super::globals::Options;
 use super::print::Reply;
 use crate::cli::Exit;
 use crate::client::Client;
@@ -32,7 +33,7 @@ impl MoveLeaderArgs {
             return Err(Exit::bad_args("move-leader command needs 1 argument"));
         };
         let target = go::parse_uint(&word.to_string_lossy(), 16).map_err(Exit::bad_args)?;
-        let settings = context.settings()?;
+        let Options { settings, printer, .. } = context.options()?;
         let mut found: Option<(Client, u64)> = None;
         for endpoint in &settings.endpoints {
             let mut client = endpoint::open(&settings, endpoint).await?;
@@ -47,6 +48,6 @@ impl MoveLeaderArgs {
             return Err(Exit::bad_args(format!("no leader endpoint given at [{endpoints}]")));
         };
         let response = client.move_leader(target).await?;
-        settings.printer.print(Reply::MoveLeader { leader, target, response: &response })
+        printer.print(Reply::MoveLeader { leader, target, response: &response })
     }
 }

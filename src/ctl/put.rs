@@ -10,7 +10,7 @@ use detcd_proto::etcdserverpb::PutRequest;
 use super::context::Context;
 use super::print::Reply;
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::go;
 
 const AFTER_HELP: &str = "\
@@ -54,10 +54,9 @@ impl PutArgs {
             std::io::stdin().lock().read_to_end(&mut value).ok()?;
             Some(value)
         })?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let response = client.put(request).await?;
-        settings.printer.print(Reply::Put(&response))
+        printer.print(Reply::Put(&response))
     }
 
     /// Builds the request. `input` provides a missing value. `txn` uses this for its `put` lines.

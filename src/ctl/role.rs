@@ -9,9 +9,9 @@ use detcd_proto::authpb::{Permission, permission::Type};
 
 use super::context::Context;
 use super::print::{AuthReply, Reply};
-use super::user::{Words, done, open, words};
+use super::user::{Words, done, words};
 use crate::cli::Exit;
-use crate::client::KeySpan;
+use crate::client::{KeySpan, Timeout};
 
 /// Role related commands
 #[derive(Debug, Subcommand)]
@@ -58,27 +58,27 @@ impl RoleCommand {
         match self {
             RoleCommand::Add(args) => {
                 let [role] = words(args.words, || needs("add command requires role name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let header = client.role_add(&role).await?.header;
-                done(&settings, header, &format!("Role {role} created"))
+                done(&printer, header, &format!("Role {role} created"))
             }
             RoleCommand::Delete(args) => {
                 let [role] = words(args.words, || needs("delete command requires role name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let header = client.role_delete(&role).await?.header;
-                done(&settings, header, &format!("Role {role} deleted"))
+                done(&printer, header, &format!("Role {role} deleted"))
             }
             RoleCommand::Get(args) => {
                 let [name] = words(args.words, || needs("get command requires role name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let response = client.role_get(&name).await?;
-                settings.printer.print(Reply::Auth(AuthReply::Role { name: &name, response: &response }))
+                printer.print(Reply::Auth(AuthReply::Role { name: &name, response: &response }))
             }
             RoleCommand::List(args) => {
                 let [] = words(args.words, || Exit::bad_args("role list command requires no arguments"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let response = client.role_list().await?;
-                settings.printer.print(Reply::Auth(AuthReply::Roles(&response)))
+                printer.print(Reply::Auth(AuthReply::Roles(&response)))
             }
             RoleCommand::GrantPermission(args) => grant(context, args).await,
             RoleCommand::RevokePermission(args) => revoke(context, args).await,
@@ -96,10 +96,10 @@ async fn grant(context: &Context, args: KeyArgs) -> Result<(), Exit> {
     let perm_type = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Exit::bad_args(format!("invalid permission type: {kind}")))?;
     let KeySpan { key, end } = span(keys, args.prefix, args.from_key)?;
-    let (settings, mut client) = open(context).await?;
+    let (mut client, printer) = context.connect(Timeout::None).await?;
     let permission = Permission { perm_type: perm_type.into(), key, range_end: end };
     let header = client.role_grant_permission(&role, permission).await?.header;
-    done(&settings, header, &format!("Role {role} updated"))
+    done(&printer, header, &format!("Role {role} updated"))
 }
 
 async fn revoke(context: &Context, args: KeyArgs) -> Result<(), Exit> {
@@ -108,7 +108,7 @@ async fn revoke(context: &Context, args: KeyArgs) -> Result<(), Exit> {
     let Some(word) = keys.first() else { return Err(Exit::bad_args(needs)) };
     let (role, word) = (role.to_string_lossy(), word.to_string_lossy());
     let span = span(keys, args.prefix, args.from_key)?;
-    let (settings, mut client) = open(context).await?;
+    let (mut client, printer) = context.connect(Timeout::None).await?;
     let header = client.role_revoke_permission(&role, &span).await?.header;
     let end = String::from_utf8_lossy(&span.end);
     let message = match &span.end[..] {
@@ -116,7 +116,7 @@ async fn revoke(context: &Context, args: KeyArgs) -> Result<(), Exit> {
         [0] => format!("Permission of range [{word}, <open ended> is revoked from role {role}"),
         _ => format!("Permission of range [{word}, {end}) is revoked from role {role}"),
     };
-    done(&settings, header, &message)
+    done(&printer, header, &message)
 }
 
 /// The range of a permission. The empty key stands for the smallest key.

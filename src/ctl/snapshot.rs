@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use super::context::Context;
+use super::globals::Options;
 use crate::cli::{Exit, write_out};
 use crate::client::{Client, SnapshotStream, Timeout};
 
@@ -49,14 +50,14 @@ impl SaveArgs {
         let [file] = self.words.as_slice() else {
             return Err(Exit::bad_args("snapshot save expects one argument <filename>"));
         };
-        let settings = context.settings()?;
+        let Options { settings, is_timeout_given, .. } = context.options()?;
         let [_] = settings.endpoints.as_slice() else {
             let all = settings.endpoints.join(" ");
             return Err(Exit::interrupted(format!(
                 "snapshot must be requested to one selected node, not multiple [{all}]"
             )));
         };
-        let timeout = if settings.is_timeout_given { Timeout::Command } else { Timeout::None };
+        let timeout = if is_timeout_given { Timeout::Command } else { Timeout::None };
         let mut client = Client::open(&settings, timeout).await?;
         let path = PathBuf::from(file);
         let version = save(&mut client, &path).await?;

@@ -14,10 +14,11 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::context::Context;
-use super::print::{Format, Rows, draw, human_size};
+use super::globals::Options;
+use super::print::{Format, Rows, draw};
 use crate::cli::{Exit, write_out};
 use crate::client::{CallError, Client, KeySpan, Timeout};
-use crate::go;
+use crate::go::{self, human_size};
 
 const AFTER_HELP: &str = "\
 Prefixes end at a slash. With a depth of 2, /registry/pods/default/web counts for /registry/pods/, and /registry/health for \
@@ -68,8 +69,8 @@ impl SpaceArgs {
         let Some(depth) = usize::try_from(self.depth).ok().filter(|depth| *depth > 0) else {
             return Err(Exit::bad_args("--depth must be at least 1"));
         };
-        let settings = context.settings()?;
-        let format = settings.printer.format;
+        let Options { settings, printer, .. } = context.options()?;
+        let format = printer.format;
         match format {
             Format::Simple | Format::Table | Format::Json => {}
             Format::Fields => return Err(Exit::bad_feature("fields not supported as output format")),
@@ -225,7 +226,7 @@ impl Tally {
     fn tables(&self, limit: Option<usize>) -> String {
         let total = self.total();
         let mut text =
-            format!("{} in {} keys with {} versions\n", size(total.bytes), total.keys, total.versions);
+            format!("{} in {} keys with {} versions\n", human_size(total.bytes), total.keys, total.versions);
         let limit = limit.unwrap_or(usize::MAX);
         let orders: [(&str, Measure); 3] = [
             ("by size", |usage| usage.bytes),
@@ -246,12 +247,8 @@ impl Tally {
     }
 }
 
-fn size(bytes: u64) -> String {
-    human_size(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
 fn cells((prefix, usage): Line<'_>) -> Vec<String> {
-    vec![shown(prefix), size(usage.bytes), usage.keys.to_string(), usage.versions.to_string()]
+    vec![shown(prefix), human_size(usage.bytes), usage.keys.to_string(), usage.versions.to_string()]
 }
 
 fn shown(prefix: &[u8]) -> String {

@@ -1,16 +1,16 @@
-//! `user`: manages users, their passwords and roles.
+//! `user`: manages users, their passwords and roles. As in etcdctl, these commands and those of `role` have no timeout.
 
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use detcd_proto::authpb::UserAddOptions;
-use detcd_proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest};
+use detcd_proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, ResponseHeader};
 
 use super::context::Context;
 use super::password;
-use super::print::{AuthReply, Reply};
+use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
-use crate::client::{Client, Settings, Timeout};
+use crate::client::Timeout;
 
 /// User related commands
 #[derive(Debug, Subcommand)]
@@ -86,38 +86,38 @@ impl UserCommand {
             UserCommand::Add(args) => add(context, args).await,
             UserCommand::Delete(args) => {
                 let [name] = words(args.words, || needs("delete command requires user name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let header = client.user_delete(&name).await?.header;
-                done(&settings, header, &format!("User {name} deleted"))
+                done(&printer, header, &format!("User {name} deleted"))
             }
             UserCommand::Get(args) => get(context, args).await,
             UserCommand::List(args) => {
                 let [] = words(args.words, || Exit::bad_args("user list command requires no arguments"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let response = client.user_list().await?;
-                settings.printer.print(Reply::Auth(AuthReply::Users(&response)))
+                printer.print(Reply::Auth(AuthReply::Users(&response)))
             }
             UserCommand::Passwd(args) => {
                 let [name] = words(args.words, || needs("passwd command requires user name"))?;
                 let password = new_password(&name, args.interactive)?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
                 let header = client.user_change_password(request).await?.header;
-                done(&settings, header, "Password updated")
+                done(&printer, header, "Password updated")
             }
             UserCommand::GrantRole(args) => {
                 let [user, role] =
                     words(args.words, || needs("grant command requires user name and role name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let header = client.user_grant_role(&user, &role).await?.header;
-                done(&settings, header, &format!("Role {role} is granted to user {user}"))
+                done(&printer, header, &format!("Role {role} is granted to user {user}"))
             }
             UserCommand::RevokeRole(args) => {
                 let [user, role] =
                     words(args.words, || needs("revoke-role requires user name and role name"))?;
-                let (settings, mut client) = open(context).await?;
+                let (mut client, printer) = context.connect(Timeout::None).await?;
                 let header = client.user_revoke_role(&user, &role).await?.header;
-                done(&settings, header, &format!("Role {role} is revoked from user {user}"))
+                done(&printer, header, &format!("Role {role} is revoked from user {user}"))
             }
             UserCommand::Unknown(_) => context.show_help("user"),
         }
@@ -141,27 +141,27 @@ async fn add(context: &Context, args: AddArgs) -> Result<(), Exit> {
             }
         }
     };
-    let (settings, mut client) = open(context).await?;
+    let (mut client, printer) = context.connect(Timeout::None).await?;
     let options = Some(UserAddOptions { no_password: args.no_password });
     let message = format!("User {name} created");
     let request = AuthUserAddRequest { name, password, options, ..Default::default() };
     let header = client.user_add(request).await?.header;
-    done(&settings, header, &message)
+    done(&printer, header, &message)
 }
 
 async fn get(context: &Context, args: GetArgs) -> Result<(), Exit> {
     let error = || Exit::bad_args("user get command requires user name as its argument");
     let [name] = words(args.words, error)?;
-    let (settings, mut client) = open(context).await?;
+    let (mut client, printer) = context.connect(Timeout::None).await?;
     let response = client.user_get(&name).await?;
     if !args.detail {
-        return settings.printer.print(Reply::Auth(AuthReply::User { name: &name, response: &response }));
+        return printer.print(Reply::Auth(AuthReply::User { name: &name, response: &response }));
     }
     write_out(format!("User: {name}\n").as_bytes())?;
     for name in &response.roles {
         write_out(b"\n")?;
         let response = client.role_get(name).await?;
-        settings.printer.print(Reply::Auth(AuthReply::Role { name, response: &response }))?;
+        printer.print(Reply::Auth(AuthReply::Role { name, response: &response }))?;
     }
     Ok(())
 }
@@ -179,17 +179,6 @@ pub fn words<const N: usize>(
     words.try_into().map_err(|_| error())
 }
 
-/// These commands have no timeout, as in etcdctl.
-pub async fn open(context: &Context) -> Result<(Settings, Client), Exit> {
-    let settings = context.settings()?;
-    let client = Client::open(&settings, Timeout::None).await?;
-    Ok((settings, client))
-}
-
-pub fn done(
-    settings: &Settings,
-    header: Option<detcd_proto::etcdserverpb::ResponseHeader>,
-    message: &str,
-) -> Result<(), Exit> {
-    settings.printer.print(Reply::Auth(AuthReply::Done { header, message }))
+pub fn done(printer: &Printer, header: Option<ResponseHeader>, message: &str) -> Result<(), Exit> {
+    printer.print(Reply::Auth(AuthReply::Done { header, message }))
 }

@@ -17,7 +17,7 @@ use self::words::Target;
 use super::context::Context;
 use super::print::{Printer, Reply};
 use crate::cli::{Exit, error_line, error_text, follow_cobra, write_out};
-use crate::client::{self, Client, KeySpan, Timeout, Update, WatchReply, Watches};
+use crate::client::{self, KeySpan, Timeout, Update, WatchReply, Watches};
 use crate::go;
 
 const AFTER_HELP: &str = "\
@@ -81,13 +81,12 @@ impl WatchArgs {
         let typed = context.words.iter().skip_while(|word| *word != "watch").skip(1);
         let has_dashes = typed.clone().any(|word| word == "--");
         let target = environment.target(&self, has_dashes, typed.count() == 0)?;
-        let settings = context.settings()?;
-        let client = Client::open(&settings, Timeout::None).await?;
+        let (client, printer) = context.connect(Timeout::None).await?;
         let request = self.request(&target.words).map_err(Exit::bad_args)?;
         let mut watches = Watches::open(client);
         watches.watch(request);
         while let Some((_, Update::Reply(reply))) = watches.next().await {
-            print_reply(&reply, &settings.printer, &target.command).await?;
+            print_reply(&reply, &printer, &target.command).await?;
         }
         Err(Exit::interrupted("watch is canceled by the server"))
     }
@@ -114,8 +113,8 @@ impl WatchArgs {
 
 /// Handles lines until standard input ends. A cancelled watcher does not affect the others.
 async fn interactive(first: WatchArgs, environment: &Environment, context: &Context) -> Result<(), Exit> {
-    let settings = context.settings()?;
-    let mut watches = Watches::open(Client::open(&settings, Timeout::None).await?);
+    let (client, printer) = context.connect(Timeout::None).await?;
+    let mut watches = Watches::open(client);
     let mut commands: Vec<Vec<OsString>> = Vec::new();
     let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
     loop {
@@ -136,7 +135,7 @@ async fn interactive(first: WatchArgs, environment: &Environment, context: &Cont
             }
             Some((number, update)) = watches.next() => {
                 if let Update::Reply(reply) = update {
-                    print_reply(&reply, &settings.printer, &commands[number]).await?;
+                    print_reply(&reply, &printer, &commands[number]).await?;
                 }
             }
         }

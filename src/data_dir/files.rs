@@ -1,29 +1,25 @@
 //! Reads checkpoints and writes files atomically, for the offline tool and the import.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use detcd_core::SeededBugs;
 use detcd_core::checkpoint::{
     Image, Inspected, Inspector, Loaded, Loader, Located, Locator, Planning, Sink, Summing, Sums, Walk, snap,
 };
+use detcd_core::wal::{Reader, Replayed, SegmentName, contiguous_segments};
 use sha2::{Digest as _, Sha256};
 
-use crate::cli::{Exit, error_line};
+use crate::go::describe;
 
 /// Bytes per read or write.
 const PIECE_BYTES: usize = 1 << 20;
 /// Size of a snapshot's blocks, and of the digest after the last one, in bytes.
 const SECTOR: u64 = 512;
 const DIGEST: u64 = 32;
-
-/// Time to wait for a lock before logging it.
-const LOCK_NOTICE: Duration = Duration::from_secs(1);
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Feeds the parts of a file that a walk asks for.
 fn feed<S: Sink>(mut walk: Walk<S>, file: &File) -> Result<Walk<S>, String> {
@@ -71,36 +67,8 @@ pub fn open(path: &Path) -> Result<File, String> {
     File::open(path).map_err(|error| describe("open", path, &error))
 }
 
-/// Waits for the lock that a running member holds. `timeout`: zero means none. etcdutl ends with a Go panic after it.
-pub fn lock(path: &Path, timeout: Duration) -> Result<File, Exit> {
-    let file = open(path).map_err(Exit::error)?;
-    let mut waited = Duration::ZERO;
-    // Some network file systems cannot lock.
-    while let Err(TryLockError::WouldBlock) = file.try_lock() {
-        if waited == LOCK_NOTICE {
-            error_line!("waiting for etcd to close and release its lock on {:?}", path.display().to_string());
-        }
-        if !timeout.is_zero() && waited >= timeout {
-            return Err(Exit::panic(format!("failed to open database {}: timeout", path.display())));
-        }
-        std::thread::sleep(LOCK_PAUSE);
-        waited += LOCK_PAUSE;
-    }
-    Ok(file)
-}
-
 fn length(file: &File) -> Result<u64, String> {
     file.metadata().map(|metadata| metadata.len()).map_err(|error| error.to_string())
-}
-
-/// The error in Go's form.
-pub fn describe(doing: &str, path: &Path, error: &io::Error) -> String {
-    let why = match error.kind() {
-        io::ErrorKind::NotFound => "no such file or directory".to_string(),
-        io::ErrorKind::PermissionDenied => "permission denied".to_string(),
-        _ => error.to_string(),
-    };
-    format!("{doing} {}: {why}", path.display())
 }
 
 /// Checks the digest of a snapshot. A database that was copied from a data directory has whole sectors and no digest.
@@ -255,4 +223,37 @@ fn write_by(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Resu
 /// Makes the folder's entries durable.
 pub fn sync_folder(path: &Path) -> Result<(), String> {
     open(path)?.sync_all().map_err(|error| describe("sync", path, &error))
+}
+
+/// Replays the whole log.
+pub fn replay(folder: &Path) -> Result<Replayed, String> {
+    let mut segments: Vec<SegmentName> =
+        names(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    segments.sort();
+    let whole = contiguous_segments(&segments);
+    let mut reader = Reader::new(SeededBugs::NONE);
+    for segment in whole {
+        let path = folder.join(segment.file_name());
+        let bytes = fs::read(&path).map_err(|error| describe("read", &path, &error))?;
+        let is_last = whole.last() == Some(segment);
+        reader.segment(*segment, &bytes, is_last).map_err(|damage| damage.to_string())?;
+    }
+    reader.finish().map_err(|damage| damage.to_string())
+}
+
+/// The names of the files in a folder.
+pub fn names(folder: &Path) -> Result<Vec<String>, String> {
+    let names = fs::read_dir(folder).map_err(|error| describe("open", folder, &error))?;
+    Ok(names.flatten().filter_map(|name| name.file_name().into_string().ok()).collect())
+}
+
+/// Returns `base`, or `base.2` and so on if it exists.
+pub fn free_name(folder: &Path, base: &str) -> PathBuf {
+    let mut path = folder.join(base);
+    let mut number = 2;
+    while path.exists() {
+        path = folder.join(format!("{base}.{number}"));
+        number += 1;
+    }
+    path
 }

@@ -1,8 +1,11 @@
-//! How members and clients find each other without a list of addresses: by DNS, or by the discovery service.
+//! How the members of a new cluster find each other without a list of addresses: by DNS, or by the discovery service.
 mod registry;
-pub mod srv;
+mod srv;
 
-use crate::{config::Settings, dns::Resolver};
+use crate::{
+    config::Settings,
+    dns::{Resolver, srv::blocking},
+};
 use registry::Joined;
 
 /// The members of a new cluster.
@@ -25,7 +28,7 @@ pub async fn find_cluster(settings: &Settings) -> Result<Option<Found>, String> 
         return Ok(None);
     }
     let asked = settings.clone();
-    let members = srv::blocking(move || srv::cluster(&Resolver::of_system(), &asked)).await;
+    let members = blocking(move || srv::cluster(&Resolver::of_system(), &asked)).await;
     members
         .map(|members| Some(in_domain(settings, members)))
         .map_err(|why| format!("error setting up initial cluster: {why}"))

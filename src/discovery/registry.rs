@@ -10,7 +10,6 @@
 use crate::{
     client::{CallError, Client, Identity, KeySpan, Settings, Timeout, Update, Watches},
     config::Discovery,
-    ctl::print::{Format, Printer},
     go::parse_int,
     urls,
 };
@@ -251,17 +250,14 @@ fn client_settings(discovery: &Discovery) -> Result<Settings, String> {
     let is_plain = *files == ClientFiles::default() && discovery.insecure_transport;
     Ok(Settings {
         endpoints: endpoints.clone(),
-        printer: Printer { format: Format::Simple, hex: false, value_only: false },
         dial_timeout: discovery.dial_timeout,
         command_timeout: discovery.request_timeout,
-        is_timeout_given: true,
         keepalive_time: discovery.keepalive_time,
         keepalive_timeout: discovery.keepalive_timeout,
         request_limit: 2 << 20,
         response_limit: 2 << 20,
         identity: if is_anonymous { Identity::Anonymous } else { Identity::User { name, password } },
         tls: if is_plain { None } else { Some(ClientTls::open(files)?) },
-        cluster: None,
     })
 }
 

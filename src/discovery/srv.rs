@@ -1,29 +1,13 @@
 //! DNS SRV records that name the members of a cluster. Errors and log lines have etcd's texts.
 use crate::{
     config::Settings,
-    dns::{Record, Resolver},
+    dns::{
+        Resolver,
+        srv::{record_name, url, with_suffix},
+    },
     urls,
 };
 use std::{collections::BTreeMap, net::SocketAddr};
-
-/// The endpoint URLs of `_etcd-client-ssl._tcp` and `_etcd-client._tcp` in a domain. `service_name`: a suffix of the service's
-/// name, or empty.
-pub async fn clients(domain: &str, service_name: &str) -> Result<Vec<String>, String> {
-    let (domain, service_name) = (domain.to_string(), service_name.to_string());
-    blocking(move || clients_at(&Resolver::of_system(), &domain, &service_name)).await
-}
-
-/// Like [`clients`], with the name servers of `resolver`. Blocks its thread.
-pub fn clients_at(resolver: &Resolver, domain: &str, service_name: &str) -> Result<Vec<String>, String> {
-    let endpoints = |service: &str, scheme: &str| -> Result<Vec<String>, String> {
-        let records = resolver.services(&record_name(&with_suffix(service, service_name), domain))?;
-        Ok(records.iter().map(|record| url(scheme, record)).collect())
-    };
-    match (endpoints("etcd-client-ssl", "https"), endpoints("etcd-client", "http")) {
-        (Err(one), Err(other)) => Err(format!("dns lookup errors: {one} and {other}")),
-        (secure, plain) => Ok([secure.unwrap_or_default(), plain.unwrap_or_default()].concat()),
-    }
-}
 
 /// The members in `_etcd-server-ssl._tcp` and `_etcd-server._tcp`, as `--initial-cluster` takes them. The member with an address
 /// of this one gets its name, the others get numbers. Blocks its thread.
@@ -112,24 +96,6 @@ fn address(url: &String) -> Result<Option<SocketAddr>, String> {
     Ok(found.map_err(|error| format!("lookup {}: {error}", urls::authority(url)))?.first().copied())
 }
 
-fn with_suffix(service: &str, name: &str) -> String {
-    if name.is_empty() { service.to_string() } else { format!("{service}-{name}") }
-}
-
-fn record_name(service: &str, domain: &str) -> String {
-    format!("_{service}._tcp.{domain}")
-}
-
-fn url(scheme: &str, record: &Record) -> String {
-    format!("{scheme}://{}:{}", record.host, record.port)
-}
-
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,27 +107,6 @@ mod tests {
     fn found(server: &NameServer, args: &[&str]) -> Result<String, String> {
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
         cluster(&server.resolver(), &Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap())
-    }
-
-    #[test]
-    fn endpoints_with_tls_come_first() {
-        let server = NameServer::start(&[
-            ("_etcd-client._tcp.a.example", &[(0, "m1.example", 2379)]),
-            ("_etcd-client-ssl._tcp.a.example", &[(0, "m2.example", 2379)]),
-            ("_etcd-client-x._tcp.b.example", &[(0, "m3.example", 1)]),
-        ]);
-        let endpoints = |domain, service_name| clients_at(&server.resolver(), domain, service_name);
-        assert_eq!(
-            endpoints("a.example", "").unwrap(),
-            ["https://m2.example:2379", "http://m1.example:2379"]
-        );
-        assert_eq!(endpoints("b.example", "x").unwrap(), ["http://m3.example:1"]);
-        let address = server.address;
-        let why = format!(
-            "dns lookup errors: lookup _etcd-client-ssl._tcp.b.example on {address}: no such host \
-             and lookup _etcd-client._tcp.b.example on {address}: no such host"
-        );
-        assert_eq!(endpoints("b.example", ""), Err(why));
     }
 
     #[test]

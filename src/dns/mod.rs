@@ -3,5 +3,6 @@
 pub mod mock;
 mod resolv_conf;
 mod resolver;
+pub mod srv;
 
 pub use resolver::{Record, Resolver};

@@ -1,9 +1,11 @@
-//! Formats of Go's standard library that etcdctl prints and parses, as scripts depend on them.
+//! Formats of Go that etcd and its tools print and parse. Scripts depend on them.
 
 mod duration;
 mod number;
+mod path_error;
 mod process;
 mod quote;
+mod size;
 mod words;
 
 #[cfg(test)]
@@ -11,6 +13,8 @@ mod tests;
 
 pub use duration::{format_duration, parse_duration};
 pub use number::{parse_bool, parse_flag_int, parse_int, parse_uint};
+pub use path_error::describe;
 pub use process::signal;
 pub use quote::{quote, unquote};
+pub use size::human_size;
 pub use words::split_words;

@@ -104,3 +104,17 @@ fn a_line_is_split_into_words() {
     check("   ", &[]);
     assert_eq!(split_words(br#"put k "\q""#), Err("invalid syntax"));
 }
+
+#[test]
+fn sizes_in_decimal_units() {
+    let check = |bytes: i64, text: &str| assert_eq!(human_size(bytes), text);
+    check(0, "0 B");
+    check(9, "9 B");
+    check(10, "10 B");
+    check(999, "999 B");
+    check(1_000, "1.0 kB");
+    check(9_949, "9.9 kB");
+    check(20_480, "20 kB");
+    check(2_147_483_648, "2.1 GB");
+    check(8_589_934_592, "8.6 GB");
+}

@@ -1,6 +1,6 @@
 //! `--enable-log-rotation`: a log file that gets a new name when it is large. Names and settings are those of lumberjack, the
 //! library that etcd uses.
-use crate::data_dir::files::describe;
+use crate::go::describe;
 use detcd_runtime_tokio::clock;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::Value;

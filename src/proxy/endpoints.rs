@@ -1,5 +1,5 @@
 //! The endpoints to start with: those in the DNS records of a domain, or those of the flags.
-use crate::discovery::srv;
+use crate::dns::srv;
 use detcd_runtime_tokio::tls::{self, ClientFiles, go_text};
 use std::time::Duration;
 use tokio::{net::TcpStream, time::timeout};

@@ -3,8 +3,7 @@ use super::{endpoints::DiscoveryArgs, listen, start_log};
 use crate::{
     cli::{Exit, write_out},
     go::{format_duration, parse_duration, quote},
-    process::notify::Notifier,
-    server::raise_open_files_limit,
+    process::{notify::Notifier, raise_open_files_limit},
     urls,
 };
 use detcd_runtime_tokio::{

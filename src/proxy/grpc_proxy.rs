@@ -18,8 +18,7 @@ use super::{
 use crate::{
     config::tls::{info, versions},
     go::{parse_duration, parse_uint, quote},
-    process::notify::Notifier,
-    server::{Signals, end_by, raise_open_files_limit},
+    process::{Signals, end_by, notify::Notifier, raise_open_files_limit},
     urls,
 };
 use detcd_proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest, RangeResponse};

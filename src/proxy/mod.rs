@@ -21,7 +21,6 @@ mod watch;
 
 use crate::{
     cli::{Exit, finish, follow_cobra, names_first, refuse},
-    config::{FLAGS, Values},
     logging,
 };
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -74,8 +73,7 @@ pub fn main() -> ExitCode {
 
 /// Writes the log to standard error, as a member does by default.
 fn start_log(level: &str) -> Result<(), String> {
-    let values = Values::parse(FLAGS, &[format!("--log-level={level}")]);
-    logging::start(&values.expect("the level is valid"))?;
+    logging::start(&logging::Flags::with_level(level))?;
     tracing::info!(args = ?arguments(), "Running: ");
     Ok(())
 }

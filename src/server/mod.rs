@@ -7,7 +7,7 @@ pub mod run;
 use crate::{
     config::{self, Environment, EnvironmentError, FLAGS, Gates, Settings, UsageError, Values, file::File},
     logging,
-    process::{memory, notify::Notifier},
+    process::{Signals, end_by, memory, notify::Notifier, raise_open_files_limit},
     proxy,
 };
 use detcd_runtime_tokio::{
@@ -15,14 +15,13 @@ use detcd_runtime_tokio::{
     threads::{self, Reactors},
 };
 use listen::Listeners;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     process::{ExitCode, exit},
     sync::Arc,
     time::Duration,
 };
 use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
+    signal::unix::{SignalKind, signal},
     time::sleep,
 };
 
@@ -60,7 +59,7 @@ pub fn main(args: &[String]) -> ExitCode {
         Some(Ok(file)) => &file.values,
         _ => &command,
     };
-    if let Err(error) = logging::start(values) {
+    if let Err(error) = logging::start(&values.logging()) {
         tracing::warn!(error, "failed to verify flags");
         return ExitCode::FAILURE;
     }
@@ -133,15 +132,6 @@ fn note_environment(environment: Result<Environment, EnvironmentError>) -> bool 
         }
     }
     false
-}
-
-/// Permits as many open files as the system allows, as Go does for etcd. The usual limit of 1,024 is too low for a thousand
-/// clients.
-pub fn raise_open_files_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
 }
 
 fn serve(settings: &Settings) -> Result<(), String> {
@@ -229,33 +219,4 @@ async fn end_blocked_start(mut signals: Signals) {
     sleep(START_ENDS_AFTER).await;
     tracing::info!(signal = name, "received signal before the start was complete");
     exit(i32::from(end_by(number).is_err()));
-}
-
-pub struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    pub fn listen() -> std::io::Result<Signals> {
-        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        Ok(Signals { interrupt, terminate })
-    }
-
-    /// The number and Go's name of a signal that stops the server.
-    pub async fn next(&mut self) -> (i32, &'static str) {
-        tokio::select! {
-            _ = self.interrupt.recv() => (SignalKind::interrupt().as_raw_value(), "interrupt"),
-            _ = self.terminate.recv() => (SignalKind::terminate().as_raw_value(), "terminated"),
-        }
-    }
-}
-
-/// Ends the process by the signal that stopped it, as etcd does. The first process of a container cannot, and exits with 0.
-/// So does the server that `cargo xtask pgo` builds to record a profile, which only an exit writes.
-pub fn end_by(signal: i32) -> Result<(), String> {
-    if std::process::id() == 1 || cfg!(profile_generate) {
-        return Ok(());
-    }
-    signal_hook::low_level::emulate_default_handler(signal).map_err(|error| error.to_string())
 }

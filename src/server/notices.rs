@@ -1,5 +1,5 @@
 //! Log lines about sizes, in etcd's words: tools wait for them.
-use crate::{config::Settings, ctl::print::human_size};
+use crate::{config::Settings, go::human_size};
 use detcd_core::quota;
 use detcd_driver::Node;
 use detcd_runtime_tokio::Tokio;

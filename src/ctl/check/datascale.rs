@@ -47,7 +47,7 @@ const VALUE_LEN: usize = 512;
 impl DatascaleArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let Model { keys, clients } = self.args.model(MODELS)?;
-        let settings = context.settings()?;
+        let settings = context.options()?.settings;
         let mut cluster = Cluster::open(&settings, &self.args, "").await?;
         let before = measure(&settings, "before").await?;
         let pair_len = KEY_LEN + VALUE_LEN;

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use detcd_proto::etcdserverpb::PutRequest;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{LocalSet, spawn_local};
@@ -15,6 +14,7 @@ use tokio::task::{LocalSet, spawn_local};
 use super::PATIENCE;
 use crate::cli::{Exit, write_err};
 use crate::client::{Client, Settings, Timeout};
+use crate::process::raise_open_files_limit;
 
 #[derive(Clone, Debug)]
 pub struct Load {
@@ -45,6 +45,7 @@ impl Load {
         settings: &Settings,
         feed: impl AsyncFnOnce(Sender<u64>),
     ) -> Result<Report, Exit> {
+        // Each client has a connection to every endpoint.
         raise_open_files_limit();
         let mut clients = Vec::new();
         for _ in 0..self.clients {
@@ -108,13 +109,6 @@ async fn show_progress(report: &RefCell<Report>) {
             write_err(format!("\r{} writes ", report.borrow().latencies.len()).as_bytes());
         }
     }
-}
-
-/// Each client has a connection to every endpoint.
-fn raise_open_files_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    // If this fails, the clients that cannot connect report it.
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).ok();
 }
 
 impl Report {

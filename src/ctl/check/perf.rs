@@ -50,7 +50,7 @@ const TICK: Duration = Duration::from_millis(1);
 impl PerfArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let Model { writes_per_second, clients } = self.args.model(MODELS)?;
-        let settings = context.settings()?;
+        let settings = context.options()?.settings;
         let mut cluster = Cluster::open(&settings, &self.args, "'").await?;
         let load = Load { prefix: self.args.prefix.clone(), clients, key_len: 256, value_len: 1024 };
         let report = load

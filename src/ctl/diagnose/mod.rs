@@ -21,8 +21,10 @@ use clap::Args;
 use self::facts::Member;
 use self::verdict::{Report, Severity};
 use super::context::Context;
-use super::print::{Format, Rows, draw, human_size};
+use super::globals::Options;
+use super::print::{Format, Rows, draw};
 use crate::cli::{Exit, write_out};
+use crate::go::human_size;
 
 const AFTER_HELP: &str = "\
 Asks all members at once, also if some are down, and writes nothing to the cluster. The first line is the verdict. Exits with 1 \
@@ -71,8 +73,8 @@ impl DiagnoseArgs {
         }
         let mut globals = context.globals.clone();
         let is_page = globals.take_format("html");
-        let settings = context.settings_with(&globals)?;
-        let form = match (settings.printer.format, &self.output) {
+        let Options { settings, printer, .. } = context.options_with(&globals)?;
+        let form = match (printer.format, &self.output) {
             _ if is_page => Form::Page,
             (Format::Json, _) => Form::Json,
             (Format::Simple, Some(file)) if file.ends_with(".json") => Form::Json,

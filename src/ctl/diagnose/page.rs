@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use super::facts::{Facts, Log, Member, Prefixes, Quantiles, Read, Status};
 use super::verdict::{COMMIT_MAX, FSYNC_MAX, Finding, Report, Severity, span, summary};
-use crate::ctl::print::human_size;
 use crate::ctl::space::Prefix;
+use crate::go::human_size;
 
 const STYLE: &str = include_str!("page.css");
 
@@ -243,7 +243,7 @@ fn machine(page: &mut Page, member: &Member) {
     let (open, limit) = (count(metrics.open_files), count(metrics.open_files_max));
     page.row("Open files", format!("{open} of {limit}"), None);
     if let Some(bytes) = metrics.memory_bytes {
-        page.row("Memory", size(bytes), None);
+        page.row("Memory", human_size(bytes), None);
     }
     if let Some(ahead) = member.clock_ahead_seconds {
         let text = match ahead {
@@ -267,7 +267,7 @@ fn machine(page: &mut Page, member: &Member) {
 fn prefixes(page: &mut Page, prefixes: &Prefixes) {
     page.markup("<h2>Largest prefixes</h2>\n<p>");
     let total = &prefixes.largest.total;
-    page.text(format!("{} in {} keys.", size(total.bytes), total.keys));
+    page.text(format!("{} in {} keys.", human_size(total.bytes), total.keys));
     if let Some(error) = &prefixes.error {
         page.text(format!(" Reading ended early: {error}."));
     } else if !prefixes.is_complete {
@@ -283,14 +283,10 @@ fn table(page: &mut Page, title: &'static str, prefixes: &[Prefix]) {
     page.markup("<table><caption>").markup(title);
     page.markup("</caption><tr><th>Prefix<th>Size<th>Keys<th>Writes\n");
     for Prefix { prefix, usage } in prefixes {
-        page.markup("<tr><td>").text(prefix).markup("<td>").text(size(usage.bytes));
+        page.markup("<tr><td>").text(prefix).markup("<td>").text(human_size(usage.bytes));
         page.markup("<td>").text(usage.keys).markup("<td>").text(usage.versions).markup("\n");
     }
     page.markup("</table>\n");
-}
-
-fn size(bytes: u64) -> String {
-    human_size(i64::try_from(bytes).unwrap_or(i64::MAX))
 }
 
 fn log(page: &mut Page, log: &Log) {

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::HashKvRequest;
 
 use crate::cli::{Exit, error_line};
 use crate::client::Settings;
-use crate::ctl::print::Reply;
+use crate::ctl::print::{Printer, Reply};
 
 /// Prints the KV history hash for each endpoint in --endpoints
 #[derive(Args, Debug)]
@@ -20,7 +20,12 @@ pub struct HashKvArgs {
 }
 
 impl HashKvArgs {
-    pub async fn run(self, settings: &Settings, endpoints: Vec<String>) -> Result<(), Exit> {
+    pub async fn run(
+        self,
+        settings: &Settings,
+        printer: &Printer,
+        endpoints: Vec<String>,
+    ) -> Result<(), Exit> {
         let mut list = Vec::new();
         let mut last_fault = None;
         for endpoint in endpoints {
@@ -33,7 +38,7 @@ impl HashKvArgs {
                 }
             }
         }
-        settings.printer.print(Reply::HashKv(&list))?;
+        printer.print(Reply::HashKv(&list))?;
         last_fault.map_or(Ok(()), |error| Err(error.into()))
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::cli::Exit;
 use crate::client::{CallError, Client, Settings, error::PERMISSION_DENIED};
-use crate::ctl::print::{Health, Reply};
+use crate::ctl::print::{Health, Printer, Reply};
 
 /// Checks the healthiness of endpoints specified in `--endpoints` flag
 #[derive(Args, Debug)]
@@ -19,7 +19,7 @@ pub struct HealthArgs {
 }
 
 /// Checks all endpoints concurrently and prints them in order.
-pub async fn run(settings: &Settings, endpoints: Vec<String>) -> Result<(), Exit> {
+pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>) -> Result<(), Exit> {
     let local = LocalSet::new();
     let list = local
         .run_until(async {
@@ -35,7 +35,7 @@ pub async fn run(settings: &Settings, endpoints: Vec<String>) -> Result<(), Exit
             Ok::<_, Exit>(list)
         })
         .await?;
-    settings.printer.print(Reply::Health(&list))?;
+    printer.print(Reply::Health(&list))?;
     if list.iter().all(Health::is_well) { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
 }
 

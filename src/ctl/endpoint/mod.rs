@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::MemberListRequest;
 
 use super::context::Context;
-use super::globals::shadowed;
+use super::globals::{Options, shadowed};
 use crate::cli::Exit;
 use crate::client::{Address, Client, Settings, Timeout};
 
@@ -49,15 +49,15 @@ impl EndpointArgs {
         if matches!(command, EndpointCommand::Unknown(_)) {
             return context.show_help("endpoint");
         }
-        let settings = context.settings()?;
+        let Options { settings, printer, cluster, .. } = context.options()?;
         if self.cluster.is_some() && std::env::var_os(CLUSTER).is_some() {
             return Err(shadowed(CLUSTER));
         }
-        let endpoints = chosen(&settings, self.cluster.or(settings.cluster)).await?;
+        let endpoints = chosen(&settings, self.cluster.or(cluster)).await?;
         match command {
-            EndpointCommand::Health(_) => health::run(&settings, endpoints).await,
-            EndpointCommand::Status(_) => status::run(&settings, endpoints).await,
-            EndpointCommand::Hashkv(args) => args.run(&settings, endpoints).await,
+            EndpointCommand::Health(_) => health::run(&settings, &printer, endpoints).await,
+            EndpointCommand::Status(_) => status::run(&settings, &printer, endpoints).await,
+            EndpointCommand::Hashkv(args) => args.run(&settings, &printer, endpoints).await,
             EndpointCommand::Unknown(_) => Ok(()),
         }
     }

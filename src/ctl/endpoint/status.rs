@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::{Exit, error_line};
 use crate::client::Settings;
-use crate::ctl::print::Reply;
+use crate::ctl::print::{Printer, Reply};
 
 /// Prints out the status of endpoints specified in `--endpoints` flag
 ///
@@ -18,7 +18,7 @@ pub struct StatusArgs {
     words: Vec<OsString>,
 }
 
-pub async fn run(settings: &Settings, endpoints: Vec<String>) -> Result<(), Exit> {
+pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>) -> Result<(), Exit> {
     let mut list = Vec::new();
     let mut failed = false;
     for endpoint in endpoints {
@@ -31,6 +31,6 @@ pub async fn run(settings: &Settings, endpoints: Vec<String>) -> Result<(), Exit
             }
         }
     }
-    settings.printer.print(Reply::Status(&list))?;
+    printer.print(Reply::Status(&list))?;
     if failed { Err(Exit::silent(1)) } else { Ok(()) }
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 use crate::go;
@@ -26,10 +26,9 @@ impl GrantArgs {
         };
         let ttl = go::parse_int(&word.to_string_lossy(), 10)
             .map_err(|error| Exit::bad_args(format!("bad TTL ({error})")))?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let granted = client.lease_grant(ttl).await;
         let response = granted.map_err(|error| Exit::error(format!("failed to grant lease ({error})")))?;
-        settings.printer.print(Reply::Grant(&response))
+        printer.print(Reply::Grant(&response))
     }
 }

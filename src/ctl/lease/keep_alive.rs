@@ -10,9 +10,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Streaming;
 
 use crate::cli::{Exit, write_out};
-use crate::client::{CallError, Client, Settings, Timeout, error};
+use crate::client::{CallError, Client, Timeout, error};
 use crate::ctl::context::Context;
-use crate::ctl::print::{Format, Reply};
+use crate::ctl::globals::Options;
+use crate::ctl::print::{Format, Printer, Reply};
 
 /// Pause after a broken stream.
 pub const PAUSE: Duration = Duration::from_millis(500);
@@ -35,13 +36,17 @@ impl KeepAliveArgs {
             return Err(Exit::bad_args("lease keep-alive command needs lease ID as argument"));
         };
         let id = super::parse_id(word)?;
-        let settings = context.settings()?;
+        let Options { settings, printer, .. } = context.options()?;
         let client = Client::open(&settings, Timeout::None).await?;
-        if self.once { once(client, id, &settings).await } else { forever(client, id, &settings).await }
+        if self.once {
+            return once(client, id, &printer).await;
+        }
+        keep(client, id, settings.dial_timeout, |response| printer.print(Reply::KeepAlive(response))).await?;
+        print_expired(id, &printer)
     }
 }
 
-async fn once(mut client: Client, id: i64, settings: &Settings) -> Result<(), Exit> {
+async fn once(mut client: Client, id: i64, printer: &Printer) -> Result<(), Exit> {
     let response = loop {
         match renew_once(&mut client, id).await {
             Ok(response) => break response,
@@ -52,18 +57,12 @@ async fn once(mut client: Client, id: i64, settings: &Settings) -> Result<(), Ex
     if response.ttl <= 0 {
         return Err(Exit::bad_connection(error::LEASE_NOT_FOUND));
     }
-    settings.printer.print(Reply::KeepAlive(&response))
+    printer.print(Reply::KeepAlive(&response))
 }
 
 async fn renew_once(client: &mut Client, id: i64) -> Result<LeaseKeepAliveResponse, CallError> {
     let (_, mut stream) = open(client, id).await?;
     receive(&mut stream).await
-}
-
-async fn forever(client: Client, id: i64, settings: &Settings) -> Result<(), Exit> {
-    keep(client, id, settings.dial_timeout, |response| settings.printer.print(Reply::KeepAlive(response)))
-        .await?;
-    print_expired(id, settings)
 }
 
 /// Renews the lease after each third of its TTL, and reopens the stream when it breaks. Returns when the lease has expired
@@ -97,8 +96,8 @@ pub async fn keep(
     }
 }
 
-fn print_expired(id: i64, settings: &Settings) -> Result<(), Exit> {
-    match settings.printer.format {
+fn print_expired(id: i64, printer: &Printer) -> Result<(), Exit> {
+    match printer.format {
         Format::Simple => write_out(format!("lease {id:016x} expired or revoked.\n").as_bytes()),
         Format::Json | Format::Fields | Format::Table | Format::Protobuf => Ok(()),
     }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 
@@ -17,8 +17,7 @@ pub struct ListArgs {
 }
 
 pub async fn run(context: &Context) -> Result<(), Exit> {
-    let settings = context.settings()?;
-    let mut client = Client::open(&settings, Timeout::None).await?;
+    let (mut client, printer) = context.connect(Timeout::None).await?;
     let response = client.lease_leases().await.map_err(Exit::bad_connection)?;
-    settings.printer.print(Reply::Leases(&response))
+    printer.print(Reply::Leases(&response))
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 
@@ -24,10 +24,9 @@ impl RevokeArgs {
             return Err(Exit::bad_args("lease revoke command needs 1 argument"));
         };
         let id = super::parse_id(word)?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let revoked = client.lease_revoke(id).await;
         let response = revoked.map_err(|error| Exit::error(format!("failed to revoke lease ({error})")))?;
-        settings.printer.print(Reply::Revoke { id, response: &response })
+        printer.print(Reply::Revoke { id, response: &response })
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use detcd_proto::etcdserverpb::LeaseTimeToLiveRequest;
 
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 
@@ -27,10 +27,9 @@ impl TimeToLiveArgs {
         let [word] = self.words.as_slice() else {
             return Err(Exit::bad_args("lease timetolive command needs lease ID as argument"));
         };
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::None).await?;
+        let (mut client, printer) = context.connect(Timeout::None).await?;
         let request = LeaseTimeToLiveRequest { id: super::parse_id(word)?, keys: self.keys };
         let response = client.lease_time_to_live(request).await.map_err(Exit::bad_connection)?;
-        settings.printer.print(Reply::TimeToLive { response: &response, with_keys: self.keys })
+        printer.print(Reply::TimeToLive { response: &response, with_keys: self.keys })
     }
 }

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::{Member, MemberAddRequest};
 
 use super::peer_urls;
 use crate::cli::{Exit, write_out};
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::{Format, Reply};
 use crate::go;
@@ -42,15 +42,14 @@ impl AddArgs {
             words => return Err(Exit::bad_args(too_many(words))),
         };
         let urls = peer_urls(&self.peer_urls)?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let request = MemberAddRequest { peer_urls: urls, is_learner: self.learner };
         let response = match client.member_add(request).await {
             Err(error) if self.if_missing && EXISTS.contains(&error.to_string().as_str()) => return Ok(()),
             response => response?,
         };
-        settings.printer.print(Reply::MemberAdd(&response))?;
-        if settings.printer.format == Format::Simple {
+        printer.print(Reply::MemberAdd(&response))?;
+        if printer.format == Format::Simple {
             let id = response.member.map_or(0, |member| member.id);
             write_out(start_lines(&name, id, &self.peer_urls, &response.members).as_bytes())?;
         }

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::MemberUpdateRequest;
 
 use super::{member_id, peer_urls};
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::{MemberChange, Reply};
 
@@ -44,10 +44,10 @@ pub struct PromoteArgs {
 impl RemoveArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let id = member_id(&self.words)?;
-        let settings = context.settings()?;
-        let response = Client::open(&settings, Timeout::Command).await?.member_remove(id).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
+        let response = client.member_remove(id).await?;
         let change = MemberChange::Removed;
-        settings.printer.print(Reply::MemberChange { change, id, response: &response })
+        printer.print(Reply::MemberChange { change, id, response: &response })
     }
 }
 
@@ -55,19 +55,19 @@ impl UpdateArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let id = member_id(&self.words)?;
         let request = MemberUpdateRequest { id, peer_urls: peer_urls(&self.peer_urls)? };
-        let settings = context.settings()?;
-        let response = Client::open(&settings, Timeout::Command).await?.member_update(request).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
+        let response = client.member_update(request).await?;
         let change = MemberChange::Updated;
-        settings.printer.print(Reply::MemberChange { change, id, response: &response })
+        printer.print(Reply::MemberChange { change, id, response: &response })
     }
 }
 
 impl PromoteArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let id = member_id(&self.words)?;
-        let settings = context.settings()?;
-        let response = Client::open(&settings, Timeout::Command).await?.member_promote(id).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
+        let response = client.member_promote(id).await?;
         let change = MemberChange::Promoted;
-        settings.printer.print(Reply::MemberChange { change, id, response: &response })
+        printer.print(Reply::MemberChange { change, id, response: &response })
     }
 }

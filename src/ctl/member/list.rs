@@ -6,7 +6,7 @@ use clap::Args;
 use detcd_proto::etcdserverpb::MemberListRequest;
 
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::get::parse_consistency;
 use crate::ctl::print::Reply;
@@ -26,9 +26,8 @@ pub struct ListArgs {
 impl ListArgs {
     pub async fn run(self, context: &Context) -> Result<(), Exit> {
         let serializable = parse_consistency(&self.consistency)?;
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::Command).await?;
+        let (mut client, printer) = context.connect(Timeout::Command).await?;
         let response = client.member_list(MemberListRequest { linearizable: !serializable }).await?;
-        settings.printer.print(Reply::MemberList(&response))
+        printer.print(Reply::MemberList(&response))
     }
 }

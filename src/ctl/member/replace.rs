@@ -66,7 +66,7 @@ impl ReplaceArgs {
         let urls = peer_urls(&given)?;
         let wait = go::parse_duration(&self.wait).map_err(Exit::bad_args)?;
         let deadline = (!wait.is_zero()).then(|| Instant::now() + wait);
-        let settings = context.settings()?;
+        let settings = context.options()?.settings;
         let mut replacement = Replacement { settings, old, urls, given, name: self.name, deadline };
         replacement.run(self.remove_first).await
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use detcd_proto::etcdserverpb as pb;
 
 pub use auth::AuthReply;
-pub use rows::{Rows, human_size, quoted};
+pub use rows::Rows;
 pub use summary::Summary;
 pub use table::draw;
 

@@ -3,7 +3,7 @@
 use detcd_proto::etcdserverpb as pb;
 
 use super::Health;
-use crate::go;
+use crate::go::{self, human_size};
 
 pub struct Rows {
     pub header: &'static [&'static str],
@@ -97,24 +97,4 @@ pub fn alarm_name(number: i32) -> String {
         Ok(alarm) => alarm.as_str_name().to_owned(),
         Err(_) => number.to_string(),
     }
-}
-
-/// A word for a shell, since commands are made to be copied.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/:.,_-[]".contains(letter);
-    if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}
-
-/// Decimal units with one decimal below ten: `999 B`, `1.0 kB`, `20 kB`, `2.1 GB`.
-pub fn human_size(bytes: i64) -> String {
-    const UNITS: &[&str] = &["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let bytes = bytes as u64;
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let power = (bytes.ilog(1000)) as usize;
-    let tenths = (bytes as f64 / 1000f64.powi(power as i32) * 10.0 + 0.5).floor();
-    let value = tenths / 10.0;
-    let decimals = usize::from(value < 10.0);
-    format!("{value:.decimals$} {}", UNITS[power])
 }

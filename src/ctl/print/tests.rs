@@ -342,17 +342,3 @@ fn json_strings_escape_html() {
     let json = show(Format::Json, false, Reply::Health(&list));
     assert!(json.contains("\"endpoint\":\"\\u003ca\\u0026b\\u003e\\\"\\\\\\n\\u0001\\u2028é\""), "{json}");
 }
-
-#[test]
-fn sizes_in_decimal_units() {
-    let check = |bytes, text: &str| assert_eq!(rows::human_size(bytes), text);
-    check(0, "0 B");
-    check(9, "9 B");
-    check(10, "10 B");
-    check(999, "999 B");
-    check(1_000, "1.0 kB");
-    check(9_949, "9.9 kB");
-    check(20_480, "20 kB");
-    check(2_147_483_648, "2.1 GB");
-    check(8_589_934_592, "8.6 GB");
-}

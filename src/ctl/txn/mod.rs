@@ -13,7 +13,7 @@ use clap::Args;
 use super::context::Context;
 use super::print::Reply;
 use crate::cli::Exit;
-use crate::client::{Client, Timeout};
+use crate::client::Timeout;
 
 const AFTER_HELP: &str = "\
 Reads three blocks of lines from standard input, each ended by an empty line: comparisons, requests if all comparisons \
@@ -53,10 +53,9 @@ impl TxnArgs {
         if !self.words.is_empty() {
             return Err(Exit::bad_args("txn command does not accept argument"));
         }
-        let settings = context.settings()?;
-        let mut client = Client::open(&settings, Timeout::None).await?;
+        let (mut client, printer) = context.connect(Timeout::None).await?;
         let request = script::read(&mut std::io::stdin().lock(), self.interactive).await?;
         let response = client.txn(request).await?;
-        settings.printer.print(Reply::Txn(&response))
+        printer.print(Reply::Txn(&response))
     }
 }

@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use detcd_core::checkpoint::snap;
 
+use super::lock::lock;
 use super::log;
 use crate::cli::Exit;
 use crate::data_dir::{files, wal_dir};
+use crate::go::describe;
 
 /// Defragments the storage of the etcd
 #[derive(Args, Debug)]
@@ -31,12 +33,12 @@ impl DefragArgs {
             |why| Exit::error(format!("Failed to defragment etcd data[{}] ({why})", folder.display()));
         let has_backend = files::has_backend(&snaps);
         if !has_backend && !is_of_detcd(&folder) {
-            return Err(failed(files::describe("stat", &path, &std::io::ErrorKind::NotFound.into())));
+            return Err(failed(describe("stat", &path, &std::io::ErrorKind::NotFound.into())));
         }
         log("info", "defragmenting", &fields);
         wal_dir::check_snaps(&folder).map_err(failed)?;
         if has_backend {
-            let _lock = files::lock(&path, timeout)?;
+            let _lock = lock(&path, timeout)?;
             defragment(&snaps, &path).map_err(failed)?;
         }
         log("info", "finished defragmenting directory", &fields);

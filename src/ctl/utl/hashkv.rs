@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::lock::lock;
 use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
@@ -27,7 +28,7 @@ impl HashKvArgs {
             return Err(Exit::error(format!("accepts 1 arg(s), received {}", self.words.len())));
         };
         let path = Path::new(file);
-        let _lock = files::lock(path, timeout)?;
+        let _lock = lock(path, timeout)?;
         let loaded = files::load(path).map_err(Exit::error)?;
         let found = loaded.view.keyspace.hash_kv(self.rev).map_err(|error| {
             // etcdutl reads the store directly, whose errors have no prefix.

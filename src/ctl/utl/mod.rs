@@ -4,6 +4,7 @@ mod defrag;
 
 mod hashkv;
 mod import;
+mod lock;
 mod migrate;
 mod restore;
 mod salvage;

@@ -16,6 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 use super::{log, log_folder};
 use crate::cli::{Exit, write_out};
 use crate::data_dir::files;
+use crate::go::describe;
 
 const AFTER_HELP: &str = "\
 For a cluster without any healthy member. If one is healthy, remove this member and add it again instead.
@@ -146,7 +147,7 @@ fn names(folder: &Path) -> Result<Vec<String>, String> {
     match fs::read_dir(folder) {
         Ok(names) => Ok(names.flatten().filter_map(|name| name.file_name().into_string().ok()).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(files::describe("open", folder, &error)),
+        Err(error) => Err(describe("open", folder, &error)),
     }
 }
 
@@ -158,7 +159,7 @@ fn stretches(folder: &Path) -> Result<Vec<Stretch>, String> {
     let mut stretches = Stretches::default();
     for segment in &segments {
         let path = folder.join(segment.file_name());
-        let bytes = fs::read(&path).map_err(|error| files::describe("read", &path, &error))?;
+        let bytes = fs::read(&path).map_err(|error| describe("read", &path, &error))?;
         stretches.segment(*segment, &bytes, segments.last() == Some(segment));
     }
     Ok(stretches.finish())

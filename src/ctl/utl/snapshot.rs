@@ -8,8 +8,9 @@ use clap::{Args, Subcommand};
 
 use super::restore;
 use crate::cli::Exit;
-use crate::ctl::print::{Format, Summary, human_size};
+use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
+use crate::go::{describe, human_size};
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]
@@ -41,7 +42,7 @@ impl StatusArgs {
             return Err(Exit::bad_args("snapshot status requires exactly one argument"));
         };
         let path = Path::new(file);
-        fs::metadata(path).map_err(|error| Exit::error(files::describe("stat", path, &error)))?;
+        fs::metadata(path).map_err(|error| Exit::error(describe("stat", path, &error)))?;
         let found = files::inspect(path).map_err(|why| {
             Exit::error(format!("snapshot file integrity check failed. 1 errors found.\n{why}"))
         })?;
@@ -55,7 +56,7 @@ impl StatusArgs {
                 format!("{hash:x}"),
                 revision.to_string(),
                 keys.to_string(),
-                human_size(i64::try_from(size).unwrap_or(i64::MAX)),
+                human_size(size),
                 version.clone(),
             ],
             json: format!(

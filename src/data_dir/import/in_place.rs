@@ -3,10 +3,13 @@
 //! Writes a new `member` folder beside the old one, syncs it and exchanges the two. The old folder is kept under another name,
 //! and etcd can start on it again. After a crash, either the old folder is in place and the next start repeats the import, or
 //! the new one is, and the next start moves the old one to its final name.
-use super::{lock, read, replay};
-use crate::data_dir::{
-    files,
-    wal_dir::{claim, dedicate, own_folder, point, relink},
+use super::{lock, read};
+use crate::{
+    data_dir::{
+        files,
+        wal_dir::{IMPORTED, claim, dedicate, own_folder, point, relink},
+    },
+    go::describe,
 };
 use detcd_core::{
     checkpoint::{Located, snap},
@@ -27,8 +30,6 @@ const WORK: &str = "import.tmp";
 const MARKER: &str = "importing";
 /// The final name of the old folder.
 const ASIDE: &str = "before-import";
-/// The name of the new log's folder if `member/wal` is a symbolic link.
-pub const IMPORTED: &str = "imported";
 /// The old folder's temporary name on file systems without atomic exchange.
 const ORIGINAL: &str = "original";
 
@@ -73,7 +74,7 @@ fn is_of_etcd(member: &Path) -> Result<bool, String> {
         // A restore, an import or a migration created the file, and etcd has not run since.
         return Ok(false);
     }
-    let Ok(log) = replay(&wals) else { return Ok(false) };
+    let Ok(log) = files::replay(&wals) else { return Ok(false) };
     let held = located.as_ref().map_or(0, |located| located.index);
     let has_newer_checkpoint = log.starts().any(|start| {
         let has = |name: String| snaps.join(name).exists();
@@ -122,7 +123,7 @@ async fn import(data_dir: &Path, member: &Path, dialer: &Dialer) -> Result<(), S
     files::make_folder(&draft)?;
     // The marker comes first: a non-empty folder without it counts as the old one.
     let marker = draft.join(MARKER);
-    File::create(&marker).map_err(|error| files::describe("create", &marker, &error))?;
+    File::create(&marker).map_err(|error| describe("create", &marker, &error))?;
     files::sync_folder(&draft)?;
     let (snaps, wals) = (draft.join("snap"), draft.join("wal"));
     make_like(&old_snaps, &snaps)?;
@@ -160,7 +161,7 @@ fn complete(data_dir: &Path) -> Result<(), String> {
     if draft.join(MARKER).exists() || files::is_empty_or_absent(&draft) {
         return if work.exists() { remove_draft(data_dir, &work) } else { remove_marker(&member) };
     }
-    let aside = free_name(data_dir, ASIDE);
+    let aside = files::free_name(data_dir, ASIDE);
     rename(&work, &aside)?;
     for name in ["snap", "wal"] {
         let link = aside.join("member").join(name);
@@ -179,16 +180,14 @@ fn complete(data_dir: &Path) -> Result<(), String> {
 fn remove_marker(member: &Path) -> Result<(), String> {
     let marker = member.join(MARKER);
     match fs::remove_file(&marker) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(files::describe("remove", &marker, &error))
-        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", &marker, &error)),
         _ => Ok(()),
     }
 }
 
 fn remove_draft(data_dir: &Path, work: &Path) -> Result<(), String> {
     let gone = |path: &Path| match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(files::describe("remove", path, &error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", path, &error)),
         _ => Ok(()),
     };
     for name in ["snap", "wal"] {
@@ -204,8 +203,7 @@ fn remove_draft(data_dir: &Path, work: &Path) -> Result<(), String> {
 
 /// The exchange needs all folders on one file system.
 fn can_move(data_dir: &Path, member: &Path) -> Result<(), String> {
-    let facts =
-        |path: &Path| fs::symlink_metadata(path).map_err(|error| files::describe("stat", path, &error));
+    let facts = |path: &Path| fs::symlink_metadata(path).map_err(|error| describe("stat", path, &error));
     let disk = facts(&fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_path_buf()))?.dev();
     for path in [member.to_path_buf(), member.join("snap"), member.join("wal")] {
         let found = facts(&path)?;
@@ -226,9 +224,9 @@ fn make_like(old: &Path, new: &Path) -> Result<(), String> {
     if fs::read_link(old).is_err() {
         return files::make_folder(new);
     }
-    let elsewhere = fs::canonicalize(old).map_err(|error| files::describe("open", old, &error))?;
-    let folder = free_name(&elsewhere, IMPORTED);
-    symlink(&folder, new).map_err(|error| files::describe("symlink", new, &error))?;
+    let elsewhere = fs::canonicalize(old).map_err(|error| describe("open", old, &error))?;
+    let folder = files::free_name(&elsewhere, IMPORTED);
+    symlink(&folder, new).map_err(|error| describe("symlink", new, &error))?;
     files::make_folder(&folder)?;
     files::sync_folder(&elsewhere)
 }
@@ -238,23 +236,12 @@ fn make_absolute(link: &Path) -> Result<(), String> {
     if !fs::read_link(link).is_ok_and(|place| place.is_relative()) {
         return Ok(());
     }
-    relink(link, &fs::canonicalize(link).map_err(|error| files::describe("symlink", link, &error))?)
-}
-
-/// Returns `base`, or `base.2` and so on if it exists.
-pub fn free_name(folder: &Path, base: &str) -> PathBuf {
-    let mut path = folder.join(base);
-    let mut number = 2;
-    while path.exists() {
-        path = folder.join(format!("{base}.{number}"));
-        number += 1;
-    }
-    path
+    relink(link, &fs::canonicalize(link).map_err(|error| describe("symlink", link, &error))?)
 }
 
 /// Renames durably.
 fn rename(from: &Path, to: &Path) -> Result<(), String> {
-    fs::rename(from, to).map_err(|error| files::describe("rename", from, &error))?;
+    fs::rename(from, to).map_err(|error| describe("rename", from, &error))?;
     for path in [from, to] {
         if let Some(folder) = path.parent() {
             files::sync_folder(folder)?;
@@ -274,7 +261,7 @@ pub fn backend_file(data_dir: &Path, may_create: bool) -> Result<Option<File>, S
     let path = snaps.join(snap::BACKEND);
     let file = match OpenOptions::new().read(true).append(true).create(may_create).mode(0o600).open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !may_create => return Ok(None),
-        opened => opened.map_err(|error| files::describe("open", &path, &error))?,
+        opened => opened.map_err(|error| describe("open", &path, &error))?,
     };
     flock(&file, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| format!("{} is in use by another process", path.display()))?;

@@ -3,15 +3,15 @@
 //! `etcdutl import` writes to another directory; the server converts its own data directory ([`in_place`]).
 mod in_place;
 
-pub use in_place::{IMPORTED, backend_file, free_name, in_place};
+pub use in_place::{backend_file, in_place};
 
 use super::files;
-use crate::ctl::print::human_size;
+use crate::go::{describe, human_size};
 use detcd_core::{
-    Member, SeededBugs,
+    Member,
     checkpoint::{Image, Loaded, MemberFiles, adopt, is_v2_write, snap},
     version::{PEER_MIN, Version},
-    wal::{Reader, Replayed, SegmentName, contiguous_segments},
+    wal::Replayed,
 };
 use detcd_proto::raftpb;
 use rustix::fs::{FlockOperation, flock, statvfs};
@@ -35,7 +35,7 @@ pub struct StoppedMember {
 /// Reads a stopped member.
 pub fn read(snaps: &Path, wals: &Path, log: Log) -> Result<StoppedMember, String> {
     let lock = lock(&snaps.join(snap::BACKEND))?;
-    let replayed = replay(wals)?;
+    let replayed = files::replay(wals)?;
     let loaded = newest_state(snaps, &replayed, log)?;
     let newest = newest_snapshot(snaps, loaded.log_position.index, log)?;
     let document = newest.as_ref().and_then(|snapshot| snapshot.data.as_deref());
@@ -98,29 +98,12 @@ fn has_space(folder: &Path, wanted: u64) -> Result<(), String> {
     if wanted <= free {
         return Ok(());
     }
-    let size = |bytes: u64| human_size(i64::try_from(bytes).unwrap_or(i64::MAX));
     Err(format!(
         "no space left on device: the import needs {}, and {} is free at {}",
-        size(wanted),
-        size(free),
+        human_size(wanted),
+        human_size(free),
         folder.display()
     ))
-}
-
-/// Replays the whole log.
-pub fn replay(folder: &Path) -> Result<Replayed, String> {
-    let mut segments: Vec<SegmentName> =
-        names(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
-    segments.sort();
-    let whole = contiguous_segments(&segments);
-    let mut reader = Reader::new(SeededBugs::NONE);
-    for segment in whole {
-        let path = folder.join(segment.file_name());
-        let bytes = fs::read(&path).map_err(|error| files::describe("read", &path, &error))?;
-        let is_last = whole.last() == Some(segment);
-        reader.segment(*segment, &bytes, is_last).map_err(|damage| damage.to_string())?;
-    }
-    reader.finish().map_err(|damage| damage.to_string())
 }
 
 /// Loads the backend file, or a newer database: a snapshot that etcd received but had not installed yet, or a checkpoint of
@@ -131,7 +114,8 @@ fn newest_state(snaps: &Path, replayed: &Replayed, log: Log) -> Result<Loaded, S
     let located = files::has_backend(snaps).then(|| files::locate(&backend));
     let held = located.as_ref().and_then(|located| located.as_ref().ok()).map_or(0, |located| located.index);
     let starts: Vec<u64> = replayed.starts().map(|start| start.index).filter(|index| *index > held).collect();
-    let mut images: Vec<u64> = names(snaps)?.iter().filter_map(|name| snap::parse_image_name(name)).collect();
+    let mut images: Vec<u64> =
+        files::names(snaps)?.iter().filter_map(|name| snap::parse_image_name(name)).collect();
     images.sort_unstable();
     for index in images.into_iter().rev().filter(|index| starts.contains(index)) {
         let (path, sums) = (snaps.join(snap::image_name(index)), snaps.join(snap::sums_name(index)));
@@ -153,7 +137,7 @@ fn newest_state(snaps: &Path, replayed: &Replayed, log: Log) -> Result<Loaded, S
 
 /// The newest readable .snap file up to the backend's index.
 fn newest_snapshot(folder: &Path, upto: u64, log: Log) -> Result<Option<raftpb::Snapshot>, String> {
-    let mut found: Vec<(u64, PathBuf)> = names(folder)?
+    let mut found: Vec<(u64, PathBuf)> = files::names(folder)?
         .iter()
         .filter_map(|name| {
             let (_, index) = snap::parse_name(name)?;
@@ -162,7 +146,7 @@ fn newest_snapshot(folder: &Path, upto: u64, log: Log) -> Result<Option<raftpb::
         .collect();
     found.sort();
     for (_, path) in found.iter().rev() {
-        let bytes = fs::read(path).map_err(|error| files::describe("read", path, &error))?;
+        let bytes = fs::read(path).map_err(|error| describe("read", path, &error))?;
         match snap::decode(&bytes) {
             Ok(snapshot) => return Ok(Some(snapshot)),
             Err(damage) => {
@@ -172,9 +156,4 @@ fn newest_snapshot(folder: &Path, upto: u64, log: Log) -> Result<Option<raftpb::
         }
     }
     Ok(None)
-}
-
-fn names(folder: &Path) -> Result<Vec<String>, String> {
-    let names = fs::read_dir(folder).map_err(|error| files::describe("open", folder, &error))?;
-    Ok(names.flatten().filter_map(|name| name.file_name().into_string().ok()).collect())
 }

@@ -1,6 +1,6 @@
 //! The folders of a member that can be symbolic links: where they lead, and whose they are.
 use super::owner::{self, Other, is_same};
-use crate::data_dir::files::describe;
+use crate::go::describe;
 use detcd_core::checkpoint::snap;
 use std::{
     fs, io, iter,

@@ -7,11 +7,8 @@ mod owner;
 
 pub use links::{point, relink};
 
-use super::{
-    files::{self, describe, sync_folder},
-    import::{IMPORTED, free_name, replay},
-};
-use crate::ctl::print::quoted;
+use super::files::{self, sync_folder};
+use crate::{cli::shell_word, go::describe};
 use detcd_core::{
     checkpoint::{Located, snap},
     wal::SegmentName,
@@ -24,6 +21,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The name of the imported log's folder if `member/wal` is a symbolic link.
+pub const IMPORTED: &str = "imported";
 /// The folder for etcd's log after an import, in the dedicated directory.
 const ASIDE: &str = "before-import";
 /// Temporary names of the folders with the old and the new log while they change places.
@@ -250,7 +249,7 @@ fn name_of(other: &Other) -> String {
 }
 
 fn word(path: &Path) -> String {
-    quoted(&path.display().to_string())
+    shell_word(&path.display().to_string())
 }
 
 /// Whether two logs have the same files.
@@ -289,7 +288,8 @@ fn check_origin(data_dir: &Path, log: &Path) -> Result<(), String> {
         return Ok(());
     }
     // The start itself reports damage.
-    let (Ok(Located { index, term, .. }), Ok(replayed)) = (files::locate(&backend), replay(log)) else {
+    let (Ok(Located { index, term, .. }), Ok(replayed)) = (files::locate(&backend), files::replay(log))
+    else {
         return Ok(());
     };
     let is_restored = snaps.join(snap::file_name(term, index)).exists();
@@ -317,7 +317,7 @@ fn exchange_logs(data_dir: &Path, dedicated: &Path, imported: Option<PathBuf>) -
         if old.exists() || has_log(dedicated)? {
             make_folder(&old).map_err(|error| error.to_string())?;
             move_log(dedicated, &old)?;
-            let aside = free_name(dedicated, ASIDE);
+            let aside = files::free_name(dedicated, ASIDE);
             let folders = fs::read_dir(data_dir).map_err(|error| describe("open", data_dir, &error))?;
             for link in folders.flatten().map(|folder| folder.path().join(LOG)) {
                 if link.is_symlink() && fs::canonicalize(&link).is_ok_and(|target| target == *dedicated) {

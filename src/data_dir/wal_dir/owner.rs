@@ -4,9 +4,9 @@
 //! log names the data directory that uses it. Times of birth tell a copy from a directory that was moved or is mounted
 //! elsewhere, because no tool copies them.
 use super::segments;
-use crate::data_dir::{
-    files::{self, describe, sync_folder},
-    import::replay,
+use crate::{
+    data_dir::files::{self, sync_folder},
+    go::describe,
 };
 use detcd_core::checkpoint::snap;
 use serde::{Deserialize, Serialize};
@@ -166,6 +166,6 @@ fn is_unused_copy(data_dir: &Path, log: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     // The log of a restore is made with its data directory, and free until a member starts.
-    let restored = replay(log).ok().and_then(|log| Some(log.restored?.index < log.last_index()));
+    let restored = files::replay(log).ok().and_then(|log| Some(log.restored?.index < log.last_index()));
     Ok(restored.unwrap_or(is_older))
 }
