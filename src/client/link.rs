@@ -1,8 +1,5 @@
 //! The services behind one connection.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use detcd_runtime_tokio::generated::etcdserverpb::auth_client::AuthClient;
 use detcd_runtime_tokio::generated::etcdserverpb::cluster_client::ClusterClient;
 use detcd_runtime_tokio::generated::etcdserverpb::kv_client::KvClient;
@@ -11,8 +8,6 @@ use detcd_runtime_tokio::generated::etcdserverpb::maintenance_client::Maintenanc
 use detcd_runtime_tokio::generated::etcdserverpb::watch_client::WatchClient;
 use detcd_runtime_tokio::generated::v3electionpb::election_client::ElectionClient;
 use detcd_runtime_tokio::generated::v3lockpb::lock_client::LockClient;
-use tokio::sync::mpsc::UnboundedReceiver;
-use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 
 /// `response_limit`: maximum size of a response in bytes. Requests are checked before they are sent.
@@ -56,22 +51,5 @@ impl Link {
 
     pub fn auth(self) -> AuthClient<Channel> {
         AuthClient::new(self.channel).max_decoding_message_size(self.response_limit)
-    }
-}
-
-/// A request stream fed by a channel.
-pub struct Outgoing<T>(UnboundedReceiver<T>);
-
-impl<T> Outgoing<T> {
-    pub fn new(messages: UnboundedReceiver<T>) -> Outgoing<T> {
-        Outgoing(messages)
-    }
-}
-
-impl<T> Stream for Outgoing<T> {
-    type Item = T;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        self.0.poll_recv(context)
     }
 }

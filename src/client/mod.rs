@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status};
 pub use address::Address;
 pub use connector::Connector;
 pub use error::CallError;
-pub use link::Outgoing;
+
 pub use range::{KeySpan, prefix_end};
 pub use reply::WatchReply;
 pub use settings::{Identity, Settings, open_tls};

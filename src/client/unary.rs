@@ -5,9 +5,10 @@ use detcd_proto::v3electionpb as election;
 use detcd_proto::v3lockpb as lock;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
+use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Response, Streaming};
 
-use super::link::{Link, Outgoing};
+use super::link::Link;
 use super::{CallError, Client, Retry, within};
 
 /// A snapshot as a stream of chunks.
@@ -103,7 +104,7 @@ impl Client {
         requests: UnboundedReceiver<pb::LeaseKeepAliveRequest>,
     ) -> Result<Streaming<pb::LeaseKeepAliveResponse>, CallError> {
         let (place, link) = self.link(None).await?;
-        let request = self.request(Outgoing::new(requests));
+        let request = self.request(UnboundedReceiverStream::new(requests));
         let opened = within(self.deadline, async { link.lease().lease_keep_alive(request).await }).await?;
         opened.map(|response| response.into_inner()).map_err(|status| self.classify(place, &status))
     }

@@ -11,10 +11,10 @@ use detcd_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tonic::Streaming;
+use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 
 use super::error::{COMPACTED, CallError};
-use super::link::Outgoing;
 use super::reply::WatchReply;
 use super::{Client, within};
 
@@ -147,7 +147,7 @@ impl Session {
         outgoing: UnboundedReceiver<pb::WatchRequest>,
     ) -> Result<Streaming<pb::WatchResponse>, CallError> {
         let (place, link) = self.client.link(None).await?;
-        let mut request = self.client.request(Outgoing::new(outgoing));
+        let mut request = self.client.request(UnboundedReceiverStream::new(outgoing));
         // Asks a member without a leader for an error instead of silence.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let opened = within(self.client.deadline, async { link.watch().watch(request).await }).await?;

@@ -6,7 +6,7 @@ use super::{
     path,
 };
 use crate::client::{
-    Address, CallError, Outgoing,
+    Address, CallError,
     error::{LEARNER, is_local},
 };
 use detcd_proto::Message;
@@ -34,6 +34,7 @@ use tonic::{
     codegen::{
         Service as _,
         http::{self, uri::PathAndQuery},
+        tokio_stream::wrappers::UnboundedReceiverStream,
     },
     transport::Channel,
 };
@@ -243,7 +244,7 @@ impl Upstream {
                 // The receiver is alive.
                 requests.send(request.clone()).ok();
             }
-            let request = caller.request(Outgoing::new(outgoing));
+            let request = caller.request(UnboundedReceiverStream::new(outgoing));
             let opening = async move {
                 let mut client = self.client(channel).await?;
                 let codec = Codec::<Q, A>::default();

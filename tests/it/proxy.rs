@@ -17,9 +17,9 @@ use detcd_runtime_tokio::{
         v3lockpb::lock_client::LockClient,
     },
 };
-use std::{net::TcpListener, pin::Pin, time::Duration};
+use std::{net::TcpListener, time::Duration};
 use tokio::{
-    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    sync::mpsc::{UnboundedSender, unbounded_channel},
     time::{sleep, timeout},
 };
 use tonic::{
@@ -27,7 +27,7 @@ use tonic::{
     codec::CompressionEncoding,
     codegen::{
         http::uri::PathAndQuery,
-        tokio_stream::{self, Stream},
+        tokio_stream::{self, wrappers::UnboundedReceiverStream},
     },
 };
 
@@ -53,19 +53,6 @@ fn get(key: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-struct Requests(UnboundedReceiver<pb::WatchRequest>);
-
-impl Stream for Requests {
-    type Item = pb::WatchRequest;
-
-    fn poll_next(
-        mut self: Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<pb::WatchRequest>> {
-        self.0.poll_recv(context)
-    }
-}
-
 struct Watches {
     requests: UnboundedSender<pb::WatchRequest>,
     responses: Streaming<pb::WatchResponse>,
@@ -78,7 +65,7 @@ impl Watches {
         let union = RequestUnion::CreateRequest(first);
         requests.send(pb::WatchRequest { request_union: Some(union) }).unwrap();
         let mut client = WatchClient::new(server.channel());
-        let opened = client.watch(Requests(receiver));
+        let opened = client.watch(UnboundedReceiverStream::new(receiver));
         let responses = timeout(Duration::from_secs(60), opened).await.unwrap().unwrap().into_inner();
         Watches { requests, responses }
     }

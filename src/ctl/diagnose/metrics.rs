@@ -1,5 +1,7 @@
 //! Reads a member's metrics and the date of the answer.
 
+use std::time::UNIX_EPOCH;
+
 use super::facts::{Metrics, Quantiles, milliseconds};
 
 /// A response with its head, in Prometheus' text format.
@@ -103,17 +105,10 @@ fn label(labels: &str, name: &str) -> Option<String> {
     Some(value)
 }
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT`, in seconds since 1970.
+/// Converts a date such as `Sun, 06 Nov 1994 08:49:37 GMT` to seconds since 1970.
 fn http_date(text: &str) -> Option<i64> {
-    const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
-    let words: Vec<&str> = text.split([' ', ':']).collect();
-    let [_, day, month, year, hour, minute, second, "GMT"] = words[..] else { return None };
-    let number = |word: &str| word.parse::<i64>().ok().filter(|number| (0..10_000).contains(number));
-    // Years begin in March, so that the leap day is the last of its year.
-    let month = (i64::try_from(MONTHS.find(month)?).ok()? / 3 + 10) % 12;
-    let year = number(year)? - i64::from(month >= 10);
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 306 + 5) / 10 + number(day)? - 1;
-    Some((days - 719_468) * 86_400 + number(hour)? * 3600 + number(minute)? * 60 + number(second)?)
+    let since_1970 = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since_1970.as_secs()).ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use detcd_proto::etcdserverpb::ResponseHeader;
 
 /// An object under construction. Methods without `always` omit zero values.
@@ -129,16 +130,7 @@ pub fn string(out: &mut Vec<u8>, text: &str) {
 
 /// Standard base64 with padding, as a string.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     out.push(b'"');
-    for chunk in bytes.chunks(3) {
-        let mut group = [0; 3];
-        group[..chunk.len()].copy_from_slice(chunk);
-        let bits = u32::from_be_bytes([0, group[0], group[1], group[2]]);
-        for place in 0..4 {
-            let six = (bits >> (18 - 6 * place)) & 0x3f;
-            out.push(if place <= chunk.len() { ALPHABET[six as usize] } else { b'=' });
-        }
-    }
+    out.extend_from_slice(BASE64_STANDARD.encode(bytes).as_bytes());
     out.push(b'"');
 }
