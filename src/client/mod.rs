@@ -4,7 +4,7 @@
 //! There is no pool and no cache: a command makes a call or two and exits.
 
 mod address;
-mod auth;
+mod calls;
 mod connector;
 mod dial;
 pub mod error;
@@ -13,7 +13,7 @@ mod range;
 mod reply;
 mod retry;
 mod settings;
-mod unary;
+mod special_calls;
 mod watch;
 
 use std::future::Future;
@@ -32,7 +32,7 @@ pub use error::CallError;
 pub use range::{KeySpan, prefix_end};
 pub use reply::WatchReply;
 pub use settings::{Identity, Settings, open_tls};
-pub use unary::SnapshotStream;
+pub use special_calls::SnapshotStream;
 pub use watch::{Update, Watches};
 
 use self::dial::Dialer;

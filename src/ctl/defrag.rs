@@ -30,7 +30,7 @@ impl DefragArgs {
             let answer = client.defragment().await;
             let took = go::format_duration(start.elapsed());
             match answer {
-                Ok(()) => {
+                Ok(_) => {
                     let text = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
                     write_out(text.as_bytes())?;
                 }
