@@ -68,6 +68,12 @@ impl Exit {
     pub fn silent(code: u8) -> Exit {
         Exit { code, message: None }
     }
+
+    /// The message without `Error: `, for callers that report it in their own way.
+    pub fn reason(self) -> String {
+        let message = self.message.unwrap_or_default();
+        message.strip_prefix("Error: ").unwrap_or(&message).to_owned()
+    }
 }
 
 impl From<io::Error> for Exit {

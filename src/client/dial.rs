@@ -1,7 +1,6 @@
 //! Connections to the endpoints. Dials all of them at once and uses the first that connects; the others are spares. Dialling
 //! never gives up: the command's deadline ends the wait.
 
-use std::error::Error;
 use std::io;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::address::Address;
 use super::connector::Connector;
+use super::error::root_cause;
 use super::settings::Settings;
 use crate::cli::{Exit, error_line};
 
@@ -166,10 +166,7 @@ impl Dialer {
 
 /// The text of a failed attempt, in the words of Go's client.
 pub fn reason(error: &tonic::transport::Error) -> String {
-    let mut cause: &(dyn Error + 'static) = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
+    let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {
         Some(error) => format!("transport: Error while dialing: {}", tls::go_text(error)),
         None => format!("transport: {cause}"),

@@ -172,8 +172,8 @@ pub fn is_local(status: &Status) -> bool {
     status.source().is_some()
 }
 
-pub fn root_cause(status: &Status) -> &(dyn Error + 'static) {
-    let mut cause: &(dyn Error + 'static) = status;
+pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let mut cause = error;
     while let Some(next) = cause.source() {
         cause = next;
     }

@@ -15,6 +15,17 @@ pub enum Identity {
     Token(String),
 }
 
+impl Identity {
+    /// A user without a name or without a password is anonymous, as in etcd's client.
+    pub fn user(name: String, password: String) -> Identity {
+        if name.is_empty() || password.is_empty() {
+            Identity::Anonymous
+        } else {
+            Identity::User { name, password }
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// As given; outputs show them unchanged.

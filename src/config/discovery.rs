@@ -75,16 +75,11 @@ impl Discovery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{FLAGS, Settings, Values};
-
-    fn settings(args: &[&str]) -> Result<Settings, String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        Settings::from_values(&Values::parse(FLAGS, &args).unwrap())
-    }
+    use crate::config::Settings;
 
     #[test]
     fn flags_reach_the_client_of_the_discovery_service() {
-        let found = settings(&[
+        let found = Settings::from_args(&[
             "--discovery-endpoints=https://a:1",
             "--discovery-token=t",
             "--discovery-dial-timeout=3s",
@@ -129,13 +124,13 @@ mod tests {
                 "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
             ),
         ] {
-            assert_eq!(settings(args).unwrap_err(), why, "{args:?}");
+            assert_eq!(Settings::from_args(args).unwrap_err(), why, "{args:?}");
         }
-        let found = settings(&["--name=m", token, endpoints]).unwrap();
+        let found = Settings::from_args(&["--name=m", token, endpoints]).unwrap();
         assert_eq!(found.initial_cluster, "", "the default is no member list");
         assert_eq!(found.discovery.endpoints, ["b:1", "http://a:1"]);
         for usual in [&["--discovery-endpoints=", "--discovery-srv="][..], &["--discovery-fallback=exit"]] {
-            assert_eq!(settings(usual).unwrap().initial_cluster, "default=http://localhost:2380");
+            assert_eq!(Settings::from_args(usual).unwrap().initial_cluster, "default=http://localhost:2380");
         }
     }
 }

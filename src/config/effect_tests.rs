@@ -4,8 +4,7 @@ use detcd_core::Retention;
 use detcd_runtime_tokio::{clock, tls};
 
 fn settings(args: &[&str]) -> Settings {
-    let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-    Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap()
+    Settings::from_args(args).unwrap()
 }
 
 #[test]

@@ -127,12 +127,10 @@ fn attribute(mut bytes: &[u8], wanted: u16) -> Option<[u8; 4]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{FLAGS, Values};
     use std::net::UdpSocket;
 
     fn advertised(args: &[&str]) -> [String; 3] {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        let mut settings = Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap();
+        let mut settings = Settings::from_args(args).unwrap();
         settings.advertise(|| Ok(Ipv4Addr::new(10, 0, 0, 7)));
         let Settings { advertise_peer_urls, advertise_client_urls, initial_cluster, .. } = settings;
         [advertise_peer_urls.join(","), advertise_client_urls.join(","), initial_cluster]

@@ -139,11 +139,9 @@ fn describe(remote: &Remote) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{FLAGS, Values};
 
     fn settings(args: &[&str]) -> Settings {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap()
+        Settings::from_args(args).unwrap()
     }
 
     fn member(id: u64, port: u16) -> Member {

@@ -440,9 +440,12 @@ impl Settings {
 
     /// The members of a new cluster, ascending by ID. Errors have etcd's texts.
     pub fn bootstrap(&self) -> Result<Vec<Member>, String> {
-        let members = self.listed()?;
-        bootstrap::check_own_urls(&self.name, &members, &self.advertise_peer_urls)?;
-        Ok(members)
+        bootstrap::members(
+            &self.name,
+            &self.initial_cluster,
+            &self.initial_cluster_token,
+            &self.advertise_peer_urls,
+        )
     }
 
     /// The core's configuration. `owner`: the identity in the existing log or in the cluster to join; it overrides the
@@ -557,6 +560,15 @@ fn transport(values: &Values) -> Limits {
         client_ping_interval_min: given("grpc-keepalive-min-time").unwrap_or(Duration::from_secs(5 * 60)),
         ping_interval,
         ping_timeout,
+    }
+}
+
+#[cfg(test)]
+impl Settings {
+    /// The settings of a well-formed command line.
+    pub(crate) fn from_args(args: &[&str]) -> Result<Settings, String> {
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        Settings::from_values(&Values::parse(FLAGS, &args).expect("the flags are well formed"))
     }
 }
 

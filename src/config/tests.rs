@@ -7,10 +7,6 @@ fn values(args: &[&str]) -> Result<Values, UsageError> {
     Values::parse(FLAGS, &args)
 }
 
-fn settings(args: &[&str]) -> Result<Settings, String> {
-    Settings::from_values(&values(args).expect("the flags are well formed"))
-}
-
 #[test]
 fn flags_follow_gos_syntax() {
     let read = values(&["-name", "a", "--data-dir=b=c", "-pre-vote=false", "--snapshot-count", "5"]).unwrap();
@@ -158,7 +154,7 @@ fn invalid_settings_have_etcds_errors() {
             "distributed tracing configurition is not valid: (tracing sampling rate must be less than 1000000)",
         ),
     ] {
-        assert_eq!(settings(args).unwrap_err(), line);
+        assert_eq!(Settings::from_args(args).unwrap_err(), line);
     }
 }
 
@@ -188,7 +184,7 @@ fn listening_with_tls_needs_a_certificate() {
             &folder,
         ];
         args.push(flag);
-        let settings = settings(&args).unwrap();
+        let settings = Settings::from_args(&args).unwrap();
         assert_eq!(Listeners::bind(&settings, &reactors).map(|_| ()).unwrap_err(), why);
     }
 }
@@ -210,15 +206,16 @@ fn tls_flags_have_etcds_rules() {
         ),
         (&["--cipher-suites=AES128-SHA"], "unexpected TLS cipher suite \"AES128-SHA\""),
     ] {
-        assert_eq!(settings(args).unwrap_err(), why);
+        assert_eq!(Settings::from_args(args).unwrap_err(), why);
     }
-    let both = settings(&["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA", "--tls-max-version=TLS1.2"]);
+    let both =
+        Settings::from_args(&["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA", "--tls-max-version=TLS1.2"]);
     assert_eq!(both.unwrap().tls.peer.versions, Versions::Only12);
 }
 
 #[test]
 fn urls_of_a_tls_proxy_can_be_advertised() {
-    let advertised = settings(&[
+    let advertised = Settings::from_args(&[
         "--name=a",
         "--advertise-client-urls=https://a:1,unix:///run/a.sock",
         "--initial-advertise-peer-urls=https://a:2",
@@ -232,7 +229,8 @@ fn urls_of_a_tls_proxy_can_be_advertised() {
 #[test]
 fn an_empty_url_list_means_the_default() {
     let read =
-        settings(&["--listen-client-urls=", "--advertise-client-urls=", "--listen-peer-urls="]).unwrap();
+        Settings::from_args(&["--listen-client-urls=", "--advertise-client-urls=", "--listen-peer-urls="])
+            .unwrap();
     assert_eq!(read.listen_client_urls, ["http://localhost:2379"]);
     assert_eq!(read.advertise_client_urls, ["http://localhost:2379"]);
     assert_eq!(read.listen_peer_urls, ["http://localhost:2380"]);
@@ -240,7 +238,7 @@ fn an_empty_url_list_means_the_default() {
 
 #[test]
 fn values_are_parsed_as_in_go() {
-    let read = settings(&[
+    let read = Settings::from_args(&[
         "--snapshot-count=0x10",
         "--max-txn-ops=0o17",
         "--heartbeat-interval=0b1100100",
@@ -263,11 +261,11 @@ fn values_are_parsed_as_in_go() {
 
 #[test]
 fn the_default_cluster_has_etcds_ids() {
-    let config = settings(&[]).unwrap().core_config(None).unwrap();
+    let config = Settings::from_args(&[]).unwrap().core_config(None).unwrap();
     assert_eq!(config.me.id.to_string(), "8e9e05c52164694d");
     assert_eq!(config.cluster_id.to_string(), "cdf818194e3a8c32");
-    assert_eq!(settings(&[]).unwrap().data_dir, PathBuf::from("default.etcd"));
-    let named = settings(&["--name=infra0"]).unwrap();
+    assert_eq!(Settings::from_args(&[]).unwrap().data_dir, PathBuf::from("default.etcd"));
+    let named = Settings::from_args(&["--name=infra0"]).unwrap();
     assert_eq!(named.initial_cluster, "infra0=http://localhost:2380");
     assert_eq!(named.data_dir, PathBuf::from("infra0.etcd"));
     assert_eq!(named.core_config(None).unwrap().me.id.to_string(), "8e9e05c52164694d");
@@ -277,13 +275,13 @@ fn the_default_cluster_has_etcds_ids() {
 fn the_initial_cluster_must_match_this_member() {
     let cluster = "--initial-cluster=b=http://127.0.0.1:2,a=http://127.0.0.1:1,a=http://127.0.0.1:3";
     let us = "--initial-advertise-peer-urls=http://127.0.0.1:3,http://127.0.0.1:1";
-    let members = settings(&["--name=a", cluster, us]).unwrap().bootstrap().unwrap();
+    let members = Settings::from_args(&["--name=a", cluster, us]).unwrap().bootstrap().unwrap();
     assert_eq!(members.len(), 2);
     assert!(members[0].id < members[1].id);
     let a = members.iter().find(|member| member.name == "a").unwrap();
     assert_eq!(a.peer_urls, ["http://127.0.0.1:1", "http://127.0.0.1:3"]);
 
-    let refused = |args: &[&str]| settings(args).unwrap().bootstrap().unwrap_err();
+    let refused = |args: &[&str]| Settings::from_args(args).unwrap().bootstrap().unwrap_err();
     assert_eq!(
         refused(&["--name=c", cluster]),
         "couldn't find local name \"c\" in the initial cluster configuration"
@@ -308,10 +306,10 @@ fn the_initial_cluster_must_match_this_member() {
 
 #[test]
 fn zero_means_the_default() {
-    let usual = settings(&[]).unwrap();
+    let usual = Settings::from_args(&[]).unwrap();
     assert_eq!(usual.transport, Limits::default());
     let secs = Duration::from_secs;
-    let read = settings(&[
+    let read = Settings::from_args(&[
         "--max-concurrent-streams=0x10",
         "--grpc-keepalive-min-time=0s",
         "--grpc-keepalive-interval=-1s",
@@ -336,7 +334,7 @@ fn zero_means_the_default() {
 
 #[test]
 fn an_existing_log_overrides_the_bootstrap_flags() {
-    let existing = settings(&["--initial-cluster-state=existing"]).unwrap();
+    let existing = Settings::from_args(&["--initial-cluster-state=existing"]).unwrap();
     let config = existing.core_config(Some((MemberId(1), ClusterId(2)))).unwrap();
     assert_eq!((config.me.id, config.cluster_id), (MemberId(1), ClusterId(2)));
     assert!(config.bootstrap.is_empty());
@@ -353,7 +351,8 @@ fn the_version_block_has_etcds_shape() {
 #[test]
 fn token_types_are_parsed_with_their_options() {
     let read = |text: &str| {
-        let authentication = settings(&[&format!("--auth-token={text}")]).unwrap().authentication()?.0;
+        let authentication =
+            Settings::from_args(&[&format!("--auth-token={text}")]).unwrap().authentication()?.0;
         Ok::<String, String>(format!("{:?}", authentication.tokens))
     };
     assert_eq!(read("").as_deref(), Ok("None"));
@@ -376,23 +375,23 @@ fn token_types_are_parsed_with_their_options() {
         assert_eq!(read(wrong).unwrap_err(), "auth: invalid auth options", "{wrong}");
     }
     assert_eq!(read("jwt,sign-method=RS256").unwrap_err(), "auth: missing key data");
-    let cost = |flag: &str| settings(&[flag]).unwrap().authentication().unwrap().0.bcrypt_cost;
+    let cost = |flag: &str| Settings::from_args(&[flag]).unwrap().authentication().unwrap().0.bcrypt_cost;
     for (flag, means) in [("4", 4), ("31", 31), ("3", 10), ("32", 10), ("4294967300", 10)] {
         assert_eq!(cost(&format!("--bcrypt-cost={flag}")), means);
     }
-    let ttl = settings(&["--auth-token-ttl=7"]).unwrap().authentication().unwrap().0;
+    let ttl = Settings::from_args(&["--auth-token-ttl=7"]).unwrap().authentication().unwrap().0;
     assert_eq!(format!("{:?}", ttl.tokens), "Simple { ttl: Span(7000000000) }");
 }
 
 #[test]
 fn flags_control_http_access() {
-    let open = settings(&[]).unwrap();
+    let open = Settings::from_args(&[]).unwrap();
     assert_eq!(
         (&*open.access.origins, &*open.access.hosts),
         (&["*".to_string()][..], &["*".to_string()][..])
     );
     assert!(open.enable_grpc_gateway && open.listen_metrics_urls.is_empty() && !open.extensive_metrics);
-    let closed = settings(&[
+    let closed = Settings::from_args(&[
         "--cors=http://b:1,http://a:1",
         "--host-whitelist=b, a,a",
         "--enable-grpc-gateway=false",
@@ -404,7 +403,7 @@ fn flags_control_http_access() {
     assert_eq!(closed.access.hosts, ["a", "b"]);
     assert_eq!(closed.listen_metrics_urls, ["http://127.0.0.1:2381"]);
     assert!(!closed.enable_grpc_gateway && closed.extensive_metrics);
-    let name = settings(&["--listen-metrics-urls=http://example.com:2381"]).unwrap_err();
+    let name = Settings::from_args(&["--listen-metrics-urls=http://example.com:2381"]).unwrap_err();
     assert_eq!(name, "expected IP in URL for binding (http://example.com:2381)");
 }
 
@@ -438,11 +437,11 @@ fn flags_without_effect_are_named_and_accept_any_valid_value() {
 
 #[test]
 fn tuning_flags_reach_the_core() {
-    let usual = settings(&[]).unwrap().core_config(None).unwrap();
+    let usual = Settings::from_args(&[]).unwrap().core_config(None).unwrap();
     assert_eq!((usual.compaction_batch, usual.slow_apply), (1000, Span::millis(100)));
     assert_eq!(usual.compaction_pause, Span::ZERO);
     assert_eq!(usual.downgrade_check_interval, Some(Span::secs(4)));
-    let given = settings(&[
+    let given = Settings::from_args(&[
         "--compaction-batch-limit=7",
         "--compaction-sleep-interval=10ms",
         "--warning-apply-duration=1s",
@@ -452,13 +451,16 @@ fn tuning_flags_reach_the_core() {
     assert_eq!(given.compaction_pause, Span::millis(10));
     assert_eq!((given.compaction_batch, given.slow_apply), (7, Span::secs(1)));
     assert_eq!(given.downgrade_check_interval, Some(Span::secs(60)));
-    let off = settings(&["--downgrade-check-time=0", "--compaction-batch-limit=-1"]).unwrap();
+    let off = Settings::from_args(&["--downgrade-check-time=0", "--compaction-batch-limit=-1"]).unwrap();
     let off = off.core_config(None).unwrap();
     assert_eq!((off.downgrade_check_interval, off.compaction_batch), (None, 1000));
 
-    let raised = settings(&["--raft-read-timeout=1s", "--raft-write-timeout=9s"]).unwrap();
+    let raised = Settings::from_args(&["--raft-read-timeout=1s", "--raft-write-timeout=9s"]).unwrap();
     assert_eq!((raised.raft_read_timeout.as_secs(), raised.raft_write_timeout.as_secs()), (5, 9));
-    assert_eq!(settings(&["--warning-unary-request-duration=0"]).unwrap().slow_request.as_millis(), 300);
+    assert_eq!(
+        Settings::from_args(&["--warning-unary-request-duration=0"]).unwrap().slow_request.as_millis(),
+        300
+    );
 }
 
 #[test]
@@ -469,7 +471,7 @@ fn two_processes_can_listen_on_a_port_only_with_socket_reuse_port() {
         let metrics = format!("--listen-metrics-urls=http://127.0.0.1:{port}");
         let (advertised, reuse) =
             ("--advertise-client-urls=http://a:1", format!("--socket-reuse-port={reuse}"));
-        let settings = settings(&[&urls[0], &urls[1], &metrics, advertised, &reuse]).unwrap();
+        let settings = Settings::from_args(&[&urls[0], &urls[1], &metrics, advertised, &reuse]).unwrap();
         let bound = Listeners::bind(&settings, &reactors)?;
         let port = bound.metrics[0].socket.local_addr().unwrap().port();
         Ok::<_, String>((bound, port))

@@ -2,11 +2,11 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use detcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use detcd_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::print::Reply;
 use crate::cli::Exit;
 use crate::client::{Client, Timeout};
@@ -14,25 +14,13 @@ use crate::client::{Client, Timeout};
 /// Alarm related commands
 #[derive(Debug, Subcommand)]
 pub enum AlarmCommand {
-    List(ListArgs),
-    Disarm(DisarmArgs),
+    /// Lists all alarms
+    List(Words),
+    /// Disarms all alarms
+    Disarm(Words),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
-}
-
-/// Lists all alarms
-#[derive(Args, Debug)]
-pub struct ListArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
-}
-
-/// Disarms all alarms
-#[derive(Args, Debug)]
-pub struct DisarmArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
 }
 
 impl AlarmCommand {

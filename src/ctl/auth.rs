@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
 use crate::client::{CallError, Client, Timeout, error::ROOT_ROLE_MISSING};
@@ -13,20 +13,14 @@ use crate::client::{CallError, Client, Timeout, error::ROOT_ROLE_MISSING};
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Enables authentication; needs a user root, and gives it the role root
-    Enable(NoArgs),
+    Enable(Words),
     /// Disables authentication
-    Disable(NoArgs),
+    Disable(Words),
     /// Shows whether authentication is enabled, and the auth revision
-    Status(NoArgs),
+    Status(Words),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
-}
-
-#[derive(Args, Debug)]
-pub struct NoArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
 }
 
 impl AuthCommand {
@@ -52,7 +46,7 @@ impl AuthCommand {
     }
 }
 
-async fn open(context: &Context, command: &str, args: &NoArgs) -> Result<(Client, Printer), Exit> {
+async fn open(context: &Context, command: &str, args: &Words) -> Result<(Client, Printer), Exit> {
     if !args.words.is_empty() {
         return Err(Exit::bad_args(format!("auth {command} command does not accept any arguments")));
     }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::globals::GlobalArgs;
 use super::{
     alarm, auth, check, compaction, completion, defrag, del, diagnose, downgrade, elect, endpoint, get,
@@ -80,8 +80,10 @@ enum Command {
     #[command(subcommand)]
     Check(check::CheckCommand),
     Completion(completion::CompletionArgs),
-    Options(options::OptionsArgs),
-    Version(version::VersionArgs),
+    /// Show the global command-line flags
+    Options(Words),
+    /// Prints the version of the tool and of the API
+    Version(Words),
 }
 
 /// Runs etcdctl. `args` starts with the program's name.

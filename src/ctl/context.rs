@@ -7,6 +7,7 @@ use super::globals::{GlobalArgs, Options};
 use super::print::Printer;
 use crate::cli::{Exit, write_out};
 use crate::client::{Client, Timeout};
+use clap::Args;
 
 /// The global part of a command line.
 pub struct Context {
@@ -48,4 +49,12 @@ impl Context {
             None => Ok(()),
         }
     }
+}
+
+// The arguments of a command without flags. The command checks their number, or ignores them.
+// Not a documentation comment, which clap would print as help.
+#[derive(Args, Debug)]
+pub struct Words {
+    #[arg(hide = true)]
+    pub words: Vec<OsString>,
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::DowngradeRequest;
 use detcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::print::Reply;
 use crate::cli::Exit;
 use crate::client::Timeout;
@@ -16,7 +16,8 @@ use crate::client::Timeout;
 pub enum DowngradeCommand {
     Validate(ValidateArgs),
     Enable(EnableArgs),
-    Cancel(CancelArgs),
+    /// Cancel the ongoing downgrade action to cluster
+    Cancel(Words),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
@@ -35,13 +36,6 @@ pub struct ValidateArgs {
 #[command(override_usage = "etcdctl downgrade enable [options] <version>")]
 pub struct EnableArgs {
     #[arg(value_name = "VERSION")]
-    words: Vec<OsString>,
-}
-
-/// Cancel the ongoing downgrade action to cluster
-#[derive(Args, Debug)]
-pub struct CancelArgs {
-    #[arg(hide = true)]
     words: Vec<OsString>,
 }
 

@@ -323,11 +323,7 @@ pub fn identity(
             }
         },
     };
-    Ok(if name.is_empty() || password.is_empty() {
-        Identity::Anonymous
-    } else {
-        Identity::User { name, password }
-    })
+    Ok(Identity::user(name, password))
 }
 
 /// Warns about `ETCDCTL_*` variables that this command does not use, which are often typos.

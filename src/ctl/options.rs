@@ -1,18 +1,9 @@
 //! `options`: lists the global options.
 
-use std::ffi::OsString;
-
-use clap::Args;
+use clap::Args as _;
 
 use super::globals::GlobalArgs;
 use crate::cli::{Exit, follow_cobra, write_out};
-
-/// Show the global command-line flags
-#[derive(Args, Debug)]
-pub struct OptionsArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
-}
 
 pub fn run() -> Result<(), Exit> {
     write_out(text().as_bytes())

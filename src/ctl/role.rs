@@ -7,9 +7,9 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use detcd_proto::authpb::{Permission, permission::Type};
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::print::{AuthReply, Reply};
-use super::user::{Words, done, words};
+use super::user::{done, words};
 use crate::cli::Exit;
 use crate::client::{KeySpan, Timeout};
 

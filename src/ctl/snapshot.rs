@@ -12,6 +12,7 @@ use super::context::Context;
 use super::globals::Options;
 use crate::cli::{Exit, write_out};
 use crate::client::{Client, SnapshotStream, Timeout};
+use crate::go::describe;
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]
@@ -76,7 +77,7 @@ async fn save(client: &mut Client, path: &Path) -> Result<String, Exit> {
     let part = PathBuf::from(part);
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
     let file = file.map_err(|error| {
-        Exit::interrupted(format!("could not open {} ({})", part.display(), words(&part, "open", &error)))
+        Exit::interrupted(format!("could not open {} ({})", part.display(), open_error(&part, &error)))
     })?;
     let saved = fill(client, file).await.and_then(|version| {
         fs::rename(&part, path).map_err(|error| {
@@ -118,13 +119,10 @@ async fn fill(client: &mut Client, mut file: File) -> Result<String, Exit> {
     Ok(version)
 }
 
-/// The error in Go's form.
-fn words(path: &Path, doing: &str, error: &io::Error) -> String {
-    let why = match error.kind() {
-        io::ErrorKind::NotFound => "no such file or directory".to_string(),
-        io::ErrorKind::PermissionDenied => "permission denied".to_string(),
-        io::ErrorKind::IsADirectory => "is a directory".to_string(),
-        _ => error.to_string(),
-    };
-    format!("{doing} {}: {why}", path.display())
+/// Formats the error of opening a file as Go does.
+fn open_error(path: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::IsADirectory => format!("open {}: is a directory", path.display()),
+        _ => describe("open", path, error),
+    }
 }

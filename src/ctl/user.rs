@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use detcd_proto::authpb::UserAddOptions;
 use detcd_proto::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, ResponseHeader};
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::password;
 use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
@@ -32,12 +32,6 @@ pub enum UserCommand {
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
-}
-
-#[derive(Args, Debug)]
-pub struct Words {
-    #[arg(hide = true)]
-    pub words: Vec<OsString>,
 }
 
 /// Adds a new user

@@ -132,15 +132,19 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
     write_by(path, |file| file.write_all(bytes))
 }
 
-pub fn write_image(path: &Path, mut image: Image) -> Result<(), String> {
-    write_by(path, |file| {
-        let mut pages = Vec::new();
-        while image.next(PIECE_BYTES, &mut pages) {
-            file.write_all(&pages)?;
-            pages.clear();
-        }
-        Ok(())
-    })
+pub fn write_image(path: &Path, image: Image) -> Result<(), String> {
+    write_by(path, |file| write_pages(file, image, |_| {}))
+}
+
+/// Writes an image piece by piece. `observe` gets each piece, to compute checksums.
+fn write_pages(file: &mut File, mut image: Image, mut observe: impl FnMut(&[u8])) -> io::Result<()> {
+    let mut pages = Vec::new();
+    while image.next(PIECE_BYTES, &mut pages) {
+        observe(&pages);
+        file.write_all(&pages)?;
+        pages.clear();
+    }
+    Ok(())
 }
 
 /// The error for a file that must not be written again.
@@ -156,29 +160,17 @@ pub fn write_backend(path: &Path, loaded: Loaded, storage_version: Option<&str>)
 }
 
 /// Writes a checkpoint's image and its checksums.
-pub fn write_summed_image(path: &Path, sums_path: &Path, mut image: Image) -> Result<(), String> {
+pub fn write_summed_image(path: &Path, sums_path: &Path, image: Image) -> Result<(), String> {
     let mut sums = Summing::default();
-    write_by(path, |file| {
-        let mut pages = Vec::new();
-        while image.next(PIECE_BYTES, &mut pages) {
-            sums.feed(&pages);
-            file.write_all(&pages)?;
-            pages.clear();
-        }
-        Ok(())
-    })?;
+    write_by(path, |file| write_pages(file, image, |pages| sums.feed(pages)))?;
     write(sums_path, &sums.finish().encode())
 }
 
 /// Writes an image as a snapshot, with its digest at the end.
-pub fn write_snapshot(path: &Path, mut image: Image) -> Result<(), String> {
+pub fn write_snapshot(path: &Path, image: Image) -> Result<(), String> {
     write_by(path, |file| {
-        let (mut pages, mut digest) = (Vec::new(), Sha256::new());
-        while image.next(PIECE_BYTES, &mut pages) {
-            digest.update(&pages);
-            file.write_all(&pages)?;
-            pages.clear();
-        }
+        let mut digest = Sha256::new();
+        write_pages(file, image, |pages| digest.update(pages))?;
         file.write_all(&digest.finalize())
     })
 }
@@ -256,4 +248,20 @@ pub fn free_name(folder: &Path, base: &str) -> PathBuf {
         number += 1;
     }
     path
+}
+
+/// Like [`names`], but a missing folder has no files.
+pub fn names_if_any(folder: &Path) -> Result<Vec<String>, String> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        _ => names(folder),
+    }
+}
+
+/// Removes a file or a folder with one of the functions of [`fs`]. A missing one is no error.
+pub fn remove<'a>(path: &'a Path, by: fn(&'a Path) -> io::Result<()>) -> Result<(), String> {
+    match by(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", path, &error)),
+        _ => Ok(()),
+    }
 }

@@ -80,13 +80,11 @@ async fn join(settings: &Settings) -> Result<Found, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{FLAGS, Values};
 
     #[test]
     fn certificates_contain_the_domain_unless_there_is_an_own_authority() {
         let server_name = |args: &[&str], members: &str| {
-            let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-            let settings = Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap();
+            let settings = Settings::from_args(args).unwrap();
             in_domain(&settings, members.to_string()).server_name
         };
         let domain = "--discovery-srv=a.example";

@@ -8,14 +8,14 @@
 //!
 //! The members that registered first form the cluster. Errors and log lines have etcd's texts.
 use crate::{
-    client::{CallError, Client, Identity, KeySpan, Settings, Timeout, Update, Watches},
+    cli::Exit,
+    client::{CallError, Client, Identity, KeySpan, Settings, Timeout, Update, Watches, open_tls},
     config::Discovery,
     go::parse_int,
     urls,
 };
 use detcd_core::MemberId;
 use detcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
-use detcd_runtime_tokio::{client_tls::ClientTls, tls::ClientFiles};
 use std::time::Duration;
 
 const ROOT: &str = "/_etcd/registry";
@@ -236,8 +236,7 @@ fn clean(path: &str) -> String {
 }
 
 async fn connect(settings: &Settings) -> Result<Client, String> {
-    let client = Client::open(settings, Timeout::None).await;
-    client.map_err(|exit| exit.message.unwrap_or_default().trim_start_matches("Error: ").to_string())
+    Client::open(settings, Timeout::None).await.map_err(Exit::reason)
 }
 
 fn client_settings(discovery: &Discovery) -> Result<Settings, String> {
@@ -246,8 +245,7 @@ fn client_settings(discovery: &Discovery) -> Result<Settings, String> {
         Some((name, password)) => (name.to_string(), password.to_string()),
         None => (user.clone(), password.clone()),
     };
-    let is_anonymous = name.is_empty() || password.is_empty();
-    let is_plain = *files == ClientFiles::default() && discovery.insecure_transport;
+
     Ok(Settings {
         endpoints: endpoints.clone(),
         dial_timeout: discovery.dial_timeout,
@@ -256,8 +254,8 @@ fn client_settings(discovery: &Discovery) -> Result<Settings, String> {
         keepalive_timeout: discovery.keepalive_timeout,
         request_limit: 2 << 20,
         response_limit: 2 << 20,
-        identity: if is_anonymous { Identity::Anonymous } else { Identity::User { name, password } },
-        tls: if is_plain { None } else { Some(ClientTls::open(files)?) },
+        identity: Identity::user(name, password),
+        tls: open_tls(files, discovery.insecure_transport).map_err(Exit::reason)?,
     })
 }
 

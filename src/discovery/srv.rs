@@ -99,14 +99,10 @@ fn address(url: &String) -> Result<Option<SocketAddr>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        config::{FLAGS, Values},
-        dns::mock::NameServer,
-    };
+    use crate::dns::mock::NameServer;
 
     fn found(server: &NameServer, args: &[&str]) -> Result<String, String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        cluster(&server.resolver(), &Settings::from_values(&Values::parse(FLAGS, &args).unwrap()).unwrap())
+        cluster(&server.resolver(), &Settings::from_args(args).unwrap())
     }
 
     #[test]

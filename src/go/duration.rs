@@ -48,7 +48,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             .ok_or_else(invalid)?;
         rest = after;
     }
-    Ok(if negative { Duration::ZERO } else { from_nanos(nanos) })
+    Ok(if negative { Duration::ZERO } else { Duration::from_nanos(nanos as u64) })
 }
 
 /// Formats a duration: below a second in the largest fitting unit of ns, µs, ms, else in hours, minutes and seconds.
@@ -109,8 +109,4 @@ fn fraction_nanos(digits: &str, scale: u128) -> u128 {
         weight /= 10;
     }
     sum
-}
-
-fn from_nanos(nanos: u128) -> Duration {
-    Duration::new((nanos / NANOS_PER_SECOND) as u64, (nanos % NANOS_PER_SECOND) as u32)
 }

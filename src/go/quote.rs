@@ -82,7 +82,8 @@ pub fn unquote(line: &[u8]) -> Result<Unquoted<'_>, &'static str> {
     }
 }
 
-fn closing_quote(body: &[u8]) -> Option<usize> {
+/// The position of the quote that ends a double-quoted string. `body` begins after the opening quote.
+pub fn closing_quote(body: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
         match body.get(at)? {

@@ -1,6 +1,8 @@
 //! Splits a line of `txn` or `watch -i` into words by etcdctl's own rule: quotes count only at the start of a word, single
 //! quotes are raw, double quotes permit Go's escapes.
 
+use super::quote::{closing_quote, unquote};
+
 /// Fails for invalid escapes in a double-quoted word.
 pub fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
@@ -9,10 +11,10 @@ pub fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
         match first {
             b' ' | b'\t' | b'\n' | b'\r' | b'\x0c' => rest = &rest[1..],
             // An unclosed quote is dropped, and plain words follow.
-            b'"' => match double_quoted_len(rest) {
+            b'"' => match closing_quote(&rest[1..]) {
                 Some(len) => {
-                    words.push(super::unquote(&rest[..len])?.value);
-                    rest = &rest[len..];
+                    words.push(unquote(rest)?.value);
+                    rest = &rest[len + 2..];
                 }
                 None => rest = &rest[1..],
             },
@@ -32,16 +34,4 @@ pub fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
         }
     }
     Ok(words)
-}
-
-/// Length of the double-quoted word at the start, with its quotes.
-fn double_quoted_len(text: &[u8]) -> Option<usize> {
-    let mut at = 1;
-    loop {
-        match text.get(at)? {
-            b'\\' => at += 2,
-            b'"' => return Some(at + 1),
-            _ => at += 1,
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! `--advertise-client-url` and `--resolver-prefix`: clients that ask for the members get the proxies, which register
 //! themselves in the keyspace in the format of etcd's Go client.
 use super::{caller::Caller, keyspace::Keyspace, path};
+use crate::client::prefix_end;
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
@@ -51,7 +52,7 @@ impl Members {
         if !self.prefix.is_empty() {
             let prefix = format!("{}/", self.prefix);
             let range = RangeRequest {
-                range_end: super::namespace::Namespace::new(&prefix).end(),
+                range_end: prefix_end(prefix.as_bytes()),
                 key: prefix.into(),
                 serializable: true,
                 ..RangeRequest::default()

@@ -1,4 +1,5 @@
 //! `--namespace`: a prefix that the cluster sees on every key and the clients on none.
+use crate::client::prefix_end;
 use bytes::Bytes;
 use detcd_proto::{
     etcdserverpb::{
@@ -50,21 +51,9 @@ impl Namespace {
     fn add_to_end(&self, end: &mut Bytes) {
         match &end[..] {
             [] => {}
-            [0] => *end = self.end(),
+            [0] => *end = prefix_end(&self.0),
             _ => self.put_before(end),
         }
-    }
-
-    /// The first key behind the namespace; one zero byte if there is none.
-    pub fn end(&self) -> Bytes {
-        let mut end = self.0.to_vec();
-        while let Some(last) = end.pop() {
-            if last < 0xff {
-                end.push(last + 1);
-                return end.into();
-            }
-        }
-        Bytes::from_static(&[0])
     }
 
     fn remove(&self, key: &mut Bytes) {
@@ -287,8 +276,8 @@ mod tests {
                 (wanted.0.as_bytes(), wanted.1.as_bytes())
             );
         }
-        assert_eq!(Namespace(Bytes::from_static(b"a\xff")).end(), "b");
-        assert_eq!(Namespace(Bytes::from_static(b"\xff")).end(), "\0");
+        assert_eq!(prefix_end(b"a\xff"), "b");
+        assert_eq!(prefix_end(b"\xff"), "\0");
     }
 
     #[test]

@@ -5,9 +5,12 @@ use super::{
     link::{Dialling, KeptLink, State},
     path,
 };
-use crate::client::{
-    Address, CallError,
-    error::{LEARNER, is_local},
+use crate::{
+    cli::Exit,
+    client::{
+        Address, CallError,
+        error::{LEARNER, is_local},
+    },
 };
 use detcd_proto::Message;
 use detcd_runtime_tokio::{codec::Codec, grpc::front::relayed};
@@ -296,8 +299,7 @@ impl Upstream {
 
 /// Errors are for the operator.
 fn parse(endpoints: &[String]) -> Result<Vec<Address>, String> {
-    let addresses: Result<Vec<Address>, _> = endpoints.iter().map(|text| Address::parse(text)).collect();
-    addresses.map_err(|exit| exit.message.unwrap_or_default().replacen("Error: ", "", 1))
+    endpoints.iter().map(|text| Address::parse(text).map_err(Exit::reason)).collect()
 }
 
 /// Whether there was no connection, so that the request was not sent.

@@ -170,7 +170,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
         let starting = first.spawn(end_blocked_start(Signals::listen().map_err(|error| error.to_string())?));
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
         let member = tokio::select! {
-            started = run::start_with(settings, &listeners, reactors, &notifier) => started?,
+            started = run::start(settings, &listeners, reactors, &notifier) => started?,
             // The member may have been waiting for the data directory or for the cluster.
             (number, name) = signals.next() => {
                 tracing::info!(signal = name, "received signal before the start was complete");

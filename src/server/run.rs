@@ -62,17 +62,8 @@ pub struct Member {
 }
 
 /// Starts a member. It serves peers at once, and clients when it has published its attributes to the cluster. The error is for
-/// the operator.
+/// the operator. `notifier` tells systemd the phases of the start.
 pub async fn start(
-    settings: &Settings,
-    listeners: &Listeners,
-    reactors: Arc<Reactors>,
-) -> Result<Member, String> {
-    start_with(settings, listeners, reactors, &Notifier::default()).await
-}
-
-/// Like [`start`], and tells systemd what the start does.
-pub async fn start_with(
     settings: &Settings,
     listeners: &Listeners,
     reactors: Arc<Reactors>,

@@ -42,7 +42,7 @@ pub fn listed(name: &str, initial_cluster: &str, token: &str) -> Result<Vec<Memb
 }
 
 /// Checks that `initial_cluster` has this member's advertised URLs.
-pub fn check_own_urls(name: &str, members: &[Member], advertise_peer_urls: &[String]) -> Result<(), String> {
+fn check_own_urls(name: &str, members: &[Member], advertise_peer_urls: &[String]) -> Result<(), String> {
     let me = members
         .iter()
         .find(|member| member.name == name)

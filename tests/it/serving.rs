@@ -2,6 +2,7 @@
 
 use detcd::{
     config::{FLAGS, Settings, Values},
+    process::notify::Notifier,
     server::{
         listen::{Listeners, Place},
         run::{self, Member},
@@ -106,7 +107,9 @@ fn sites(count: usize, folder: &Path) -> Vec<Site> {
 impl Site {
     async fn start(&self) -> Member {
         for _ in 0..500 {
-            match run::start(&self.settings, &self.listeners, self.reactors.clone()).await {
+            match run::start(&self.settings, &self.listeners, self.reactors.clone(), &Notifier::default())
+                .await
+            {
                 Ok(member) => return member,
                 // The tasks of the previous member release its files asynchronously.
                 Err(why) if why.contains("file already locked") => sleep(Duration::from_millis(10)).await,

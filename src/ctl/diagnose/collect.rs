@@ -175,13 +175,9 @@ impl Answer {
 }
 
 async fn ask(settings: &Settings, endpoint: String) -> Answer {
-    let text = |exit: Exit| {
-        let message = exit.message.unwrap_or_default();
-        message.strip_prefix("Error: ").map_or(message.clone(), str::to_owned)
-    };
     let address = match Address::parse(&endpoint) {
         Ok(address) => address,
-        Err(exit) => return Answer::failed(&endpoint, text(exit)),
+        Err(exit) => return Answer::failed(&endpoint, exit.reason()),
     };
     // Tells at once why there is no connection; gRPC would try again until the timeout.
     let stream = match http::connect(settings, &address).await {
@@ -194,8 +190,9 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
         (page.map_err(|error| format!("/metrics: {}", go_text(&error))), clock::wall_nanos() / 1_000_000_000)
     };
     let asking = async {
-        let mut client =
-            Client::open_at(slice::from_ref(&address), settings, Timeout::Command).await.map_err(text)?;
+        let mut client = Client::open_at(slice::from_ref(&address), settings, Timeout::Command)
+            .await
+            .map_err(Exit::reason)?;
         let status = client.status().await.map_err(|error| error.to_string())?;
         Ok::<_, String>((client, status))
     };

@@ -1,8 +1,5 @@
 //! `endpoint health`: makes a linearizable read and checks for alarms.
 
-use std::ffi::OsString;
-
-use clap::Args;
 use detcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -10,13 +7,6 @@ use tokio::time::Instant;
 use crate::cli::Exit;
 use crate::client::{CallError, Client, Settings, error::PERMISSION_DENIED};
 use crate::ctl::print::{Health, Printer, Reply};
-
-/// Checks the healthiness of endpoints specified in `--endpoints` flag
-#[derive(Args, Debug)]
-pub struct HealthArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
-}
 
 /// Checks all endpoints concurrently and prints them in order.
 pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>) -> Result<(), Exit> {
@@ -42,11 +32,7 @@ pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>)
 async fn check(settings: &Settings, endpoint: String) -> Health {
     let mut client = match super::open(settings, &endpoint).await {
         Ok(client) => client,
-        Err(exit) => {
-            let message = exit.message.unwrap_or_default();
-            let error = message.strip_prefix("Error: ").unwrap_or(&message).to_owned();
-            return Health { endpoint, took: None, error };
-        }
+        Err(exit) => return Health { endpoint, took: None, error: exit.reason() },
     };
     let start = Instant::now();
     let read = client.range(RangeRequest { key: "health".into(), ..RangeRequest::default() }).await;

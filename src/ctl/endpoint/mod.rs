@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::MemberListRequest;
 
-use super::context::Context;
+use super::context::{Context, Words};
 use super::globals::{Options, shadowed};
 use crate::cli::Exit;
 use crate::client::{Address, Client, Settings, Timeout};
@@ -35,8 +35,13 @@ pub struct EndpointArgs {
 
 #[derive(Debug, Subcommand)]
 enum EndpointCommand {
-    Health(health::HealthArgs),
-    Status(status::StatusArgs),
+    /// Checks the healthiness of endpoints specified in `--endpoints` flag
+    Health(Words),
+    /// Prints out the status of endpoints specified in `--endpoints` flag
+    ///
+    /// The simple format prints: endpoint, ID, version, storage version, data size, size in use, percentage not in use, quota,
+    /// is leader, is learner, raft term, raft index, applied index, errors, downgrade target, downgrade enabled.
+    Status(Words),
     Hashkv(hash_kv::HashKvArgs),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]

@@ -1,22 +1,8 @@
 //! `endpoint status`: version, sizes and Raft state of each endpoint.
 
-use std::ffi::OsString;
-
-use clap::Args;
-
 use crate::cli::{Exit, error_line};
 use crate::client::Settings;
 use crate::ctl::print::{Printer, Reply};
-
-/// Prints out the status of endpoints specified in `--endpoints` flag
-///
-/// The simple format prints: endpoint, ID, version, storage version, data size, size in use, percentage not in use, quota,
-/// is leader, is learner, raft term, raft index, applied index, errors, downgrade target, downgrade enabled.
-#[derive(Args, Debug)]
-pub struct StatusArgs {
-    #[arg(hide = true)]
-    words: Vec<OsString>,
-}
 
 pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>) -> Result<(), Exit> {
     let mut list = Vec::new();

@@ -2,7 +2,7 @@
 
 mod grant;
 mod keep_alive;
-mod list;
+
 mod revoke;
 mod time_to_live;
 
@@ -12,8 +12,10 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 
-use super::context::Context;
+use super::context::{Context, Words};
+use super::print::Reply;
 use crate::cli::Exit;
+use crate::client::Timeout;
 use crate::go;
 
 /// Lease related commands
@@ -22,7 +24,8 @@ pub enum LeaseCommand {
     Grant(grant::GrantArgs),
     Revoke(revoke::RevokeArgs),
     Timetolive(time_to_live::TimeToLiveArgs),
-    List(list::ListArgs),
+    /// List all active leases
+    List(Words),
     KeepAlive(keep_alive::KeepAliveArgs),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
@@ -35,7 +38,7 @@ impl LeaseCommand {
             LeaseCommand::Grant(args) => args.run(context).await,
             LeaseCommand::Revoke(args) => args.run(context).await,
             LeaseCommand::Timetolive(args) => args.run(context).await,
-            LeaseCommand::List(_) => list::run(context).await,
+            LeaseCommand::List(_) => list(context).await,
             LeaseCommand::KeepAlive(args) => args.run(context).await,
             LeaseCommand::Unknown(_) => context.show_help("lease"),
         }
@@ -46,4 +49,10 @@ impl LeaseCommand {
 fn parse_id(word: &std::ffi::OsStr) -> Result<i64, Exit> {
     go::parse_int(&word.to_string_lossy(), 16)
         .map_err(|error| Exit::bad_args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
+}
+
+async fn list(context: &Context) -> Result<(), Exit> {
+    let (mut client, printer) = context.connect(Timeout::None).await?;
+    let response = client.lease_leases().await.map_err(Exit::bad_connection)?;
+    printer.print(Reply::Leases(&response))
 }

@@ -19,9 +19,10 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_runtime_tokio::clock;
 use serde_json::Value;
 
+use super::context::Words;
 use super::print::Format;
 use super::{completion, version};
-use crate::cli::{error_line, follow_cobra, names_first, refuse, write_out};
+use crate::cli::{error_line, finish, follow_cobra, names_first, refuse, write_out};
 use crate::data_dir::wal_dir;
 use crate::go;
 use crate::logging::console_line;
@@ -42,7 +43,8 @@ struct Utl {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Version(version::VersionArgs),
+    /// Prints the version of the tool and of the API
+    Version(Words),
     Defrag(defrag::DefragArgs),
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -78,10 +80,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
         Some(Command::Completion(args)) => args.run(Utl::command()),
         None => write_out(line.clone().render_long_help().to_string().as_bytes()),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(exit) => exit.report(),
-    }
+    finish(result)
 }
 
 /// The log of a data directory. A copy may have only that of its original.

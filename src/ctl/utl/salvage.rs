@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use clap::Args;
 use detcd_core::checkpoint::{Image, Loaded, Lost, Salvaged, salvage, snap};
@@ -96,7 +96,7 @@ impl SalvageArgs {
     }
 
     fn newest_image(&self, folder: &Path) -> Result<Option<Loaded>, String> {
-        let names = names(folder)?;
+        let names = files::names_if_any(folder)?;
         let images = names.iter().filter_map(|name| {
             // A member renamed this damaged checkpoint; --skip-hash-check may still use it.
             let aside = name.strip_suffix(snap::BROKEN);
@@ -142,19 +142,10 @@ fn log_problem(level: &str, what: &str, path: &Path, why: &str) {
     log(level, what, &serde_json::json!({ "path": path, "error": why }));
 }
 
-/// The files of a folder; none if it does not exist.
-fn names(folder: &Path) -> Result<Vec<String>, String> {
-    match fs::read_dir(folder) {
-        Ok(names) => Ok(names.flatten().filter_map(|name| name.file_name().into_string().ok()).collect()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(describe("open", folder, &error)),
-    }
-}
-
 /// The readable parts of the log.
 fn stretches(folder: &Path) -> Result<Vec<Stretch>, String> {
     let mut segments: Vec<SegmentName> =
-        names(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+        files::names_if_any(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
     segments.sort();
     let mut stretches = Stretches::default();
     for segment in &segments {

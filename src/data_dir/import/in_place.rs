@@ -178,27 +178,19 @@ fn complete(data_dir: &Path) -> Result<(), String> {
 }
 
 fn remove_marker(member: &Path) -> Result<(), String> {
-    let marker = member.join(MARKER);
-    match fs::remove_file(&marker) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", &marker, &error)),
-        _ => Ok(()),
-    }
+    files::remove(&member.join(MARKER), fs::remove_file)
 }
 
 fn remove_draft(data_dir: &Path, work: &Path) -> Result<(), String> {
-    let gone = |path: &Path| match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", path, &error)),
-        _ => Ok(()),
-    };
     for name in ["snap", "wal"] {
         let Ok(elsewhere) = fs::read_link(work.join("member").join(name)) else { continue };
         // In a copy of the data directory, the link can lead to the original's draft.
         let own = own_folder(data_dir, &format!("member/{name}"))?;
         if own.is_some() && elsewhere.parent() == own.as_deref() {
-            gone(&elsewhere)?;
+            files::remove(&elsewhere, fs::remove_dir_all)?;
         }
     }
-    gone(work)
+    files::remove(work, fs::remove_dir_all)
 }
 
 /// The exchange needs all folders on one file system.

@@ -78,7 +78,7 @@ pub fn dedicate(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<
                 if canonical(&link)?.as_ref() == Some(&dedicated) {
                     return Ok(());
                 }
-                remove_empty(&link)?;
+                files::remove(&link, fs::remove_dir)?;
             }
             dedicated
         }
@@ -334,7 +334,7 @@ fn exchange_logs(data_dir: &Path, dedicated: &Path, imported: Option<PathBuf>) -
     point(data_dir, &data_dir.join(LOG), dedicated)?;
     sync_folder(&data_dir.join("member"))?;
     owner::release(&new)?;
-    remove_empty(&new)
+    files::remove(&new, fs::remove_dir)
 }
 
 /// A log in the data directory at the end of a path that no longer exists.
@@ -355,12 +355,8 @@ fn has_log(folder: &Path) -> Result<bool, String> {
 
 /// The sorted names of the log's files. A missing folder has none.
 fn segments(folder: &Path) -> Result<Vec<String>, String> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| describe("open", folder, &error))?,
-    };
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(|name| SegmentName::parse(name).is_some()).collect();
+    let mut names = files::names_if_any(folder)?;
+    names.retain(|name| SegmentName::parse(name).is_some());
     names.sort();
     Ok(names)
 }
@@ -375,11 +371,4 @@ fn move_log(from: &Path, to: &Path) -> Result<(), String> {
 
 fn rename(from: &Path, to: &Path) -> Result<(), String> {
     fs::rename(from, to).map_err(|error| describe("rename", from, &error))
-}
-
-fn remove_empty(folder: &Path) -> Result<(), String> {
-    match fs::remove_dir(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", folder, &error)),
-        _ => Ok(()),
-    }
 }

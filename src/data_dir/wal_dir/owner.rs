@@ -93,11 +93,7 @@ pub fn claim(data_dir: &Path, folder: &Path) -> Result<(), String> {
 
 /// Removes the name of the owner.
 pub fn release(folder: &Path) -> Result<(), String> {
-    let path = folder.join(FILE);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe("remove", &path, &error)),
-        _ => Ok(()),
-    }
+    files::remove(&folder.join(FILE), fs::remove_file)
 }
 
 /// Leaves a folder to the first data directory that starts on it.

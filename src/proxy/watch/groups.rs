@@ -67,6 +67,10 @@ impl Groups {
         }
     }
 
+    fn position(&self, number: u64) -> Option<usize> {
+        self.groups.iter().position(|group| group.number == number)
+    }
+
     fn find(&mut self, number: u64) -> Option<&mut Group> {
         self.groups.iter_mut().find(|group| group.number == number)
     }
@@ -163,7 +167,7 @@ impl Groups {
 
     /// Hands events to the watchers of a group.
     pub fn deliver(&mut self, number: u64, response: &WatchResponse) -> Delivered {
-        let Some(at) = self.groups.iter().position(|group| group.number == number) else {
+        let Some(at) = self.position(number) else {
             return Delivered::Over;
         };
         let revision = |event: Option<&Event>| Some(event?.kv.as_ref()?.mod_revision);
@@ -219,7 +223,7 @@ impl Groups {
 
     /// Moves the watchers of a group to another one, if both have reached the present.
     fn merge(&mut self, number: u64) -> Delivered {
-        let Some(at) = self.groups.iter().position(|group| group.number == number) else {
+        let Some(at) = self.position(number) else {
             return Delivered::Over;
         };
         let group = &self.groups[at];
@@ -237,7 +241,7 @@ impl Groups {
 
     /// Everything before `revision` was compacted: cancels the watchers of a group that still need it.
     pub fn compacted(&mut self, number: u64, response: &WatchResponse) {
-        let Some(at) = self.groups.iter().position(|group| group.number == number) else { return };
+        let Some(at) = self.position(number) else { return };
         let group = &mut self.groups[at];
         let revision = response.compact_revision;
         group.next = group.next.max(revision);
@@ -250,7 +254,7 @@ impl Groups {
 
     /// Ends the streams of a group's clients.
     pub fn failed(&mut self, number: u64, why: &Status) {
-        let Some(at) = self.groups.iter().position(|group| group.number == number) else { return };
+        let Some(at) = self.position(number) else { return };
         let watchers = std::mem::take(&mut self.groups[at].watchers);
         let count = watchers.len();
         watchers.into_iter().for_each(|watcher| watcher.end(Status::new(why.code(), why.message())));
