@@ -9,6 +9,7 @@ mod discovery;
 mod dns;
 mod go;
 mod logging;
+mod old_names;
 pub mod process;
 mod proxy;
 pub mod server;

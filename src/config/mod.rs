@@ -23,6 +23,7 @@ pub use without_effect::{deprecation, without_effect};
 
 use crate::{
     go::quote,
+    old_names,
     urls::{self, bootstrap},
 };
 use detcd_core::{ClusterId, Config, Member, MemberId, Span, version};
@@ -514,8 +515,7 @@ fn seeded() -> Result<detcd_core::SeededBugs, String> {
     if !cfg!(feature = "seeded-bugs") {
         return Ok(detcd_core::SeededBugs::NONE);
     }
-    // The name in version 0.1.0.
-    let name = std::env::var(VARIABLE).or_else(|_| std::env::var("DETCD_PLANT"));
+    let name = std::env::var(VARIABLE).or_else(|_| std::env::var(old_names::SEEDED_BUG_VARIABLE));
     let Ok(name) = name else { return Ok(detcd_core::SeededBugs::NONE) };
     let bug = detcd_core::SeededBug::ALL.into_iter().find(|bug| bug.name() == name);
     bug.map(detcd_core::SeededBugs::only)
