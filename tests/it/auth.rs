@@ -1,6 +1,6 @@
 //! Users, roles and tokens over gRPC.
 
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, cluster, started};
 use detcd_core::auth::Principal;
 use detcd_driver::Signer as _;
 use detcd_proto::{
@@ -151,18 +151,10 @@ async fn grant(auth: &mut AuthClient<Named>, kind: Type, key: &str, range_end: &
     auth.role_grant_permission(grant).await.unwrap();
 }
 
-fn one_member(folder: &Folder) -> Member {
-    let mut member = cluster(folder, 1).remove(0);
-    member.flag("--bcrypt-cost=4");
-    member.start();
-    member.wait_healthy();
-    member
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_restrict_users() {
     let folder = Folder::new("auth");
-    let member = one_member(&folder);
+    let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     assert_eq!(token(&member, "ann", "annpw").await, {
         Err((Code::FailedPrecondition, "etcdserver: authentication is not enabled".to_string()))
@@ -248,7 +240,7 @@ async fn permissions_restrict_users() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_needs_permission_for_its_keys() {
     let folder = Folder::new("auth-leases");
-    let member = one_member(&folder);
+    let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     anonymous.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     let mut root = User::log_in(&member, "root", "rootpw").await;
@@ -295,7 +287,7 @@ async fn a_lease_needs_permission_for_its_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_root_manages_users_and_roles() {
     let folder = Folder::new("auth-users");
-    let member = one_member(&folder);
+    let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     anonymous.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     let mut root = User::log_in(&member, "root", "rootpw").await;
@@ -380,8 +372,7 @@ async fn every_member_accepts_a_simple_token_until_it_restarts() {
         User::of(&members[1], Some(("token", word.clone()))).put("a", 0).await.unwrap();
     }
     members[1].kill();
-    members[1].start();
-    members[1].wait_healthy();
+    members[1].start_healthy();
     let get = async |member| User::of(member, Some(("token", word.clone()))).get("a", "").await;
     assert_eq!((get(&members[1]).await, get(&members[2]).await), (unknown_token(), Ok(1)));
     assert_eq!(User::log_in(&members[1], "ann", "annpw").await.get("a", "").await, Ok(1));
@@ -403,8 +394,7 @@ async fn a_jwt_survives_a_restart_and_expires_with_the_auth_revision() {
     create_users(&members[0]).await.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     let word = token(&members[0], "ann", "annpw").await.unwrap();
     members[1].kill();
-    members[1].start();
-    members[1].wait_healthy();
+    members[1].start_healthy();
     for member in &members {
         let mut ann = User::of(member, Some(("token", word.clone())));
         assert_eq!((ann.put("a", 0).await, ann.get("b", "").await), (Ok(()), denied()));
@@ -426,11 +416,10 @@ async fn a_jwt_survives_a_restart_and_expires_with_the_auth_revision() {
 async fn a_jwt_from_the_time_after_a_backup_cannot_read() {
     let folder = Folder::new("auth-later");
     let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime-tokio/src/jwt/testdata");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.flag(&format!("--auth-token=jwt,sign-method=ES256,priv-key={keys}/p256.pem"));
-    member.flag("--bcrypt-cost=4");
-    member.start();
-    member.wait_healthy();
+    let mut member = started(
+        &folder,
+        &[&format!("--auth-token=jwt,sign-method=ES256,priv-key={keys}/p256.pem"), "--bcrypt-cost=4"],
+    );
     create_users(&member).await.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 
     let key = std::fs::read(format!("{keys}/p256.pem")).unwrap();

@@ -1,6 +1,6 @@
 //! Calls with the invalid `:authority` headers of real clients. Rust clients cannot send them, so the tests write HTTP/2
 //! frames.
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, started};
 use detcd_proto::{Message as _, etcdserverpb as pb};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -74,9 +74,7 @@ async fn connect(address: &str) -> TcpStream {
 #[tokio::test]
 async fn calls_with_invalid_authorities_are_served() {
     let folder = Folder::new("authorities");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     assert!(member.etcdctl(&["put", "a", "found"]).status.success());
     // `#initially=[127.0.0.1:2379]` in Huffman code, as client/v3 3.5.0 sends it.
     let packed = b"\xff\xa3\x54\x64\x98\x74\x51\xea\x0f\xfd\x84\x4e\xae\x05\xc0\xb8\x6e\x09\x97\x5f\xff\xe7";

@@ -1,12 +1,10 @@
 //! A member that missed compacted log entries catches up with a snapshot.
 
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, TIMEOUT, cluster};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::generated::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::{Duration, Instant};
 use tonic::Code;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn put(member: &Member, from: usize, count: usize) {
     let mut kv = member.kv();
@@ -44,8 +42,7 @@ async fn a_member_behind_the_log_catches_up_by_a_snapshot() {
     put(&members[0], 0, 30).await;
     members[2].kill();
     put(&members[0], 30, 400).await;
-    members[2].start();
-    members[2].wait_healthy();
+    members[2].start_healthy();
     let begun = Instant::now();
     loop {
         let (one, two) = (hash_kv(&members[0]).await, hash_kv(&members[2]).await);
@@ -65,8 +62,7 @@ async fn a_member_behind_the_log_catches_up_by_a_snapshot() {
 
     // The state is durable, and the member takes part in the cluster again.
     members[2].kill();
-    members[2].start();
-    members[2].wait_healthy();
+    members[2].start_healthy();
     put(&members[2], 430, 20).await;
     let begun = Instant::now();
     while hash_kv(&members[0]).await != hash_kv(&members[2]).await {

@@ -1,5 +1,5 @@
 //! etcdctl against a member that requires certificates.
-use crate::support::{Folder, Member, cluster, etcdctl, free_port, proxy, retry};
+use crate::support::{Folder, Member, alone, etcdctl, free_port, proxy, retry};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use std::{
     fs,
@@ -62,7 +62,7 @@ fn etcdctl_uses_certificates() {
     issue(&folder, "server", &ca);
     issue(&folder, "ann", &ca);
 
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let secure = format!("127.0.0.1:{}", free_port());
     let socket = folder.path().join("sock").display().to_string();
     // The tests' own requests are plain.
@@ -73,8 +73,7 @@ fn etcdctl_uses_certificates() {
         member.flag(&format!("--{flag}={}", folder.path().join(name).display()));
     }
     member.flag("--client-cert-auth");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
 
     let ann = flags(&folder, ["ca", "ann.crt", "ann.key"]);
     for endpoint in [secure.clone(), format!("https://{secure}"), format!("unixs://{socket}")] {
@@ -159,7 +158,7 @@ fn a_renewed_certificate_is_used_for_the_next_connection() {
     };
     renew("first", "old");
 
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let secure = format!("127.0.0.1:{}", free_port());
     member.set("listen-client-urls", &format!("http://{},https://{secure}", member.client));
     for (flag, name) in
@@ -168,8 +167,7 @@ fn a_renewed_certificate_is_used_for_the_next_connection() {
         member.flag(&format!("--{flag}={}", path(name).display()));
     }
     member.flag("--client-cert-auth");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
 
     let own = flags(&folder, ["old", "own.crt", "own.key"]);
     let mut proxy = proxy(&folder, "grpc-proxy", &[], &own.iter().map(String::as_str).collect::<Vec<_>>());
@@ -198,8 +196,7 @@ fn a_renewed_certificate_is_used_for_the_next_connection() {
             _ => fs::write(path("own.crt"), "-----BEGIN CERTIFICATE-----\nMII").unwrap(),
         }
         member.kill();
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
         check(&member, value);
     }
 }

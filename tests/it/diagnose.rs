@@ -1,20 +1,10 @@
 //! `etcdctl diagnose`.
-use crate::{
-    snapshots::json,
-    support::{Folder, Member, cluster, etcdctl, free_port},
-};
-
-fn started(folder: &Folder) -> Member {
-    let mut member = cluster(folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
-    member
-}
+use crate::support::{Folder, etcdctl, free_port, json, started};
 
 #[test]
 fn a_diagnosis_names_the_dead_endpoint_beside_a_live_member() {
     let folder = Folder::new("diagnose");
-    let member = started(&folder);
+    let member = started(&folder, &[]);
     for key in ["/app/<script>", "/app/b", "/app/b"] {
         assert!(member.etcdctl(&["put", key, "value"]).status.success());
     }

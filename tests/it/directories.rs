@@ -1,8 +1,5 @@
 //! Starts on data directories of a real etcd.
-use crate::{
-    snapshots::{error_of, hash_kv, json, stdout_of},
-    support::{Folder, Member, cluster, etcdutl},
-};
+use crate::support::{Folder, Member, alone, error_of, etcdutl, hash_kv, json, started, stdout_of};
 use std::{
     collections::BTreeMap,
     fs,
@@ -85,21 +82,16 @@ fn check(member: &Member, expected: &Expected) {
     assert!(output.contains("attached keys([/leased/a /leased/b])"), "{output}");
 }
 
-fn started(member: &mut Member) {
-    member.start();
-    member.wait_healthy();
-}
-
 #[test]
 fn a_start_imports_the_directory_of_etcd_once() {
     for version in VERSIONS {
         let folder = Folder::new(&format!("in-place-{version}"));
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out(version, &dir);
         let before = files_below(&dir.join("member"));
         for _ in 0..2 {
-            started(&mut member);
+            member.start_healthy();
             check(&member, &expected);
             member.terminate();
             assert_eq!(files_below(&dir.join("before-import/member")), before, "{version}: etcd can go on");
@@ -116,7 +108,7 @@ fn a_start_imports_the_directory_of_etcd_once() {
         let copy = copy.to_str().unwrap();
         stdout_of(etcdutl(&["import", "--from-data-dir", dir.to_str().unwrap(), "--data-dir", copy]));
         member.set("data-dir", copy);
-        started(&mut member);
+        member.start_healthy();
         check(&member, &expected);
     }
 }
@@ -126,12 +118,12 @@ fn a_start_imports_the_directory_of_etcd_once() {
 fn a_member_with_a_purged_log_keeps_everything() {
     for version in ["3.4.23", "3.5.1"] {
         let folder = Folder::new(&format!("purged-{version}"));
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let data = fixtures().join("purged").join(version);
         lay_out_files(&data, &dir.join("member"));
         for _ in 0..2 {
-            started(&mut member);
+            member.start_healthy();
             let (_, why) = error_of(member.etcdctl(&["get", "k2"]));
             assert_eq!(why, "Error: etcdserver: user name is empty", "{version}: authentication stays on");
             // Checking a password is slow on a busy machine.
@@ -179,12 +171,12 @@ fn an_interrupted_import_is_completed_or_repeated() {
     ];
     for (when, crash) in crashes {
         let folder = Folder::new("cut-short");
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out("3.5.1", &dir);
         let before = files_below(&dir.join("member"));
         crash(&dir);
-        started(&mut member);
+        member.start_healthy();
         check(&member, &expected);
         member.terminate();
         assert_eq!(files_below(&dir.join("before-import/member")), before, "{when}");
@@ -197,9 +189,9 @@ fn an_interrupted_import_is_completed_or_repeated() {
 /// Imports a directory in place by starting a member on it.
 fn import(dir: &Path) {
     let folder = Folder::new("imports");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     member.set("data-dir", dir.to_str().unwrap());
-    started(&mut member);
+    member.start_healthy();
     member.kill();
 }
 
@@ -207,7 +199,7 @@ fn import(dir: &Path) {
 #[test]
 fn a_member_without_an_intact_checkpoint_does_not_start_empty() {
     let folder = Folder::new("damaged-import");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let from = folder.path().join("real");
     lay_out("3.7.1", &from);
     let words =
@@ -233,7 +225,7 @@ fn a_member_without_an_intact_checkpoint_does_not_start_empty() {
 fn a_linked_log_directory_stays_on_its_disk() {
     for is_relative in [false, true] {
         let folder = Folder::new("linked");
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out("3.7.1", &dir);
         let before = files_below(&dir.join("member"));
@@ -242,7 +234,7 @@ fn a_linked_log_directory_stays_on_its_disk() {
         let link = if is_relative { PathBuf::from("../../fast") } else { fast.clone() };
         std::os::unix::fs::symlink(link, dir.join("member/wal")).unwrap();
         for _ in 0..2 {
-            started(&mut member);
+            member.start_healthy();
             check(&member, &expected);
             member.terminate();
         }
@@ -257,7 +249,7 @@ fn a_linked_log_directory_stays_on_its_disk() {
 #[test]
 fn a_damaged_or_locked_directory_is_not_imported() {
     let folder = Folder::new("error_of");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let dir = PathBuf::from(member.setting("data-dir"));
     lay_out("3.5.1", &dir);
     let db = dir.join("member/snap/db");
@@ -290,8 +282,7 @@ fn a_damaged_or_locked_directory_is_not_imported() {
 #[test]
 fn a_downgraded_cluster_has_a_checkpoint_of_the_older_version() {
     let folder = Folder::new("goes-back");
-    let mut member = cluster(&folder, 1).remove(0);
-    started(&mut member);
+    let mut member = started(&folder, &[]);
     stdout_of(member.etcdctl(&["put", "k", "v"]));
     let versions = |member: &Member| json(&member.http_get("/version").unwrap().1);
     let until = |member: &Member, version: &str| {
@@ -316,7 +307,7 @@ fn a_downgraded_cluster_has_a_checkpoint_of_the_older_version() {
     let path = dir.join("member/snap").join(image);
     let status = json(&stdout_of(etcdutl(&["snapshot", "status", path.to_str().unwrap(), "-w", "json"])));
     assert_eq!(status["version"], "3.6.0");
-    started(&mut member);
+    member.start_healthy();
     assert_eq!(stdout_of(member.etcdctl(&["get", "k"])), "k\nv\n");
     assert_eq!(versions(&member)["storage"], "3.6.0");
 }

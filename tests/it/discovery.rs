@@ -1,12 +1,10 @@
 //! Members that find each other through a discovery service.
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, cluster, started};
 
 #[test]
 fn members_find_each_other_in_the_registry_of_etcd() {
     let (folder, other_folder) = (Folder::new("registry"), Folder::new("discovered"));
-    let mut service = cluster(&folder, 1).remove(0);
-    service.start();
-    service.wait_healthy();
+    let mut service = started(&folder, &[]);
     let mut members = cluster(&other_folder, 3);
     let entries: Vec<String> = members
         .iter()
@@ -40,7 +38,6 @@ fn members_find_each_other_in_the_registry_of_etcd() {
     // The data count at later starts.
     members[0].terminate();
     service.kill();
-    members[0].start();
-    members[0].wait_healthy();
+    members[0].start_healthy();
     assert!(members[0].log_text().contains("discovery token is ignored since cluster already initialized"));
 }

@@ -1,5 +1,5 @@
 //! Answers to requests whose body the server does not want: the client gets them while it still sends.
-use crate::support::{Folder, Member, cluster, proxy};
+use crate::support::{Folder, Member, alone, proxy};
 use detcd_runtime_tokio::{
     socket::Stream,
     tls::{Client, ClientFiles},
@@ -75,14 +75,13 @@ async fn ask_all(server: &Member, cases: &[(&str, &str, u16)]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_before_the_end_of_the_request_reaches_its_client() {
     let folder = Folder::new("early-answers");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let plain = member.client.clone();
     let secure = format!("127.0.0.1:{}", crate::support::free_port());
     member.set("listen-client-urls", &format!("http://{plain},https://{secure}"));
     member.flag("--auto-tls");
     member.flag("--enable-v2");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     let mut proxy = proxy(&folder, "grpc-proxy", std::slice::from_ref(&member), &["--auto-tls"]);
     proxy.flag(&format!("--data-dir={}", folder.path().join("proxy").display()));
     proxy.start();

@@ -1,5 +1,5 @@
 //! Rarely used requests.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, cluster, started};
 use detcd_proto::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
 use detcd_runtime_tokio::generated::etcdserverpb::{
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient,
@@ -14,9 +14,7 @@ fn range(key: &'static str, range_end: &'static str) -> pb::RangeRequest {
 #[tokio::test]
 async fn a_range_stream_has_the_content_of_the_range() {
     let folder = Folder::new("streamed-range");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let mut kv = member.kv();
     for number in 0..100 {
         let value = vec![b'v'; if number == 50 { 1 << 20 } else { 10 }];
@@ -99,9 +97,7 @@ async fn the_leadership_moves_to_a_valid_transferee() {
 #[tokio::test]
 async fn invalid_membership_changes_have_etcds_errors() {
     let folder = Folder::new("member-checks");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let mut client = ClusterClient::new(member.channel());
     let list = client.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap().into_inner();
     assert_eq!(list.header.unwrap().revision, 0);
@@ -142,9 +138,7 @@ async fn storage_is(member: &Member, version: &str) {
 #[tokio::test]
 async fn a_downgrade_can_be_enabled_and_cancelled() {
     let folder = Folder::new("downgrade");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let mut member = started(&folder, &[]);
     let mut client = MaintenanceClient::new(member.channel());
     let request = |action: DowngradeAction, version: &str| pb::DowngradeRequest {
         action: action.into(),
@@ -180,8 +174,7 @@ async fn a_downgrade_can_be_enabled_and_cancelled() {
     assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, running));
     // The downgrade is part of the replicated state.
     member.kill();
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(member.status().await.unwrap().downgrade_info, Some(info));
     client.downgrade(request(Cancel, "")).await.unwrap();
     assert_eq!(member.status().await.unwrap().downgrade_info, Some(pb::DowngradeInfo::default()));
@@ -195,9 +188,7 @@ async fn a_downgrade_can_be_enabled_and_cancelled() {
 #[tokio::test]
 async fn a_connection_with_too_many_pings_is_closed() {
     let folder = Folder::new("pings");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let mut connection = tokio::net::TcpStream::connect(&member.client).await.unwrap();
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
     for _ in 0..4 {
@@ -213,9 +204,7 @@ async fn a_connection_with_too_many_pings_is_closed() {
 #[tokio::test]
 async fn large_metadata_and_many_cancelled_calls_are_accepted() {
     let folder = Folder::new("limits");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let mut request = tonic::Request::new(range("k", ""));
     request.metadata_mut().insert("baggage", "x".repeat(100_000).parse().unwrap());
     member.kv().range(request).await.unwrap();
@@ -241,9 +230,7 @@ async fn large_metadata_and_many_cancelled_calls_are_accepted() {
 #[test]
 fn an_unhealthy_member_reports_the_reason() {
     let folder = Folder::new("unwell");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let raised = member.http_post("/v3/maintenance/alarm", r#"{"action":1,"memberID":"1","alarm":2}"#);
     assert_eq!(raised.0, 200, "{}", raised.1);
     let checks = "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n\

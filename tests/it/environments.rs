@@ -1,13 +1,13 @@
 //! Settings as packages and images ship them: each starts a member that tells systemd when it is ready.
 use crate::{
     service::wait_for,
-    support::{Folder, Member, cluster},
+    support::{Folder, Member, alone},
 };
 use std::os::unix::net::UnixDatagram;
 
 /// A member without flags, and the text with its ports and its folder.
 fn placed(folder: &Folder, text: &str) -> (Member, String) {
-    let mut member = cluster(folder, 1).remove(0);
+    let mut member = alone(folder);
     let peer = member.setting("listen-peer-urls").replace("http://", "");
     let data = folder.path().display().to_string();
     let text = text

@@ -1,5 +1,5 @@
 //! Flags with an effect on the process and its files.
-use crate::support::{Folder, Member, cluster, etcdctl, etcdutl, free_port};
+use crate::support::{Folder, Member, alone, etcdctl, etcdutl, free_port};
 use detcd_proto::etcdserverpb as pb;
 use std::{
     fs,
@@ -8,16 +8,11 @@ use std::{
 };
 
 fn one(folder: &Folder) -> (Member, PathBuf, PathBuf) {
-    let mut member = cluster(folder, 1).remove(0);
+    let mut member = alone(folder);
     let wals = folder.path().join("wals");
     member.flag(&format!("--wal-dir={}", wals.display()));
     let data = PathBuf::from(member.setting("data-dir"));
     (member, data, wals)
-}
-
-fn starts(member: &mut Member) {
-    member.start();
-    member.wait_healthy();
 }
 
 /// The last error of a start that fails.
@@ -40,7 +35,7 @@ fn value(member: &Member) -> Vec<u8> {
 fn the_log_stays_in_its_dedicated_directory() {
     let folder = Folder::new("wal-dir");
     let (mut member, data, wals) = one(&folder);
-    starts(&mut member);
+    member.start_healthy();
     assert!(member.etcdctl(&["put", "k", "v"]).status.success());
     member.terminate();
     assert!(has_log(&wals) && data.join("member/wal").is_symlink());
@@ -49,7 +44,7 @@ fn the_log_stays_in_its_dedicated_directory() {
     let elsewhere = folder.path().join("elsewhere");
     let flag = member.setting("wal-dir").to_string();
     member.set("wal-dir", "");
-    starts(&mut member);
+    member.start_healthy();
     assert_eq!(value(&member), b"v\n");
     member.terminate();
     fs::rename(&wals, &elsewhere).unwrap();
@@ -60,7 +55,7 @@ fn the_log_stays_in_its_dedicated_directory() {
     let why = refusal(&mut member);
     assert!(why.contains("is the disk mounted?"), "{why}");
     member.set("wal-dir", elsewhere.to_str().unwrap());
-    starts(&mut member);
+    member.start_healthy();
     assert_eq!(value(&member), b"v\n");
     member.terminate();
 
@@ -79,13 +74,13 @@ fn an_existing_log_is_not_replaced_by_a_dedicated_directory() {
     let (mut member, data, wals) = one(&folder);
     let flag = member.setting("wal-dir").to_string();
     member.set("wal-dir", "");
-    starts(&mut member);
+    member.start_healthy();
     assert!(member.etcdctl(&["put", "k", "v"]).status.success());
     member.terminate();
     assert!(!data.join("member/wal").is_symlink());
     // The usual place can be named.
     member.set("wal-dir", data.join("member/wal").to_str().unwrap());
-    starts(&mut member);
+    member.start_healthy();
     member.terminate();
     assert!(!data.join("member/wal").is_symlink());
 
@@ -93,7 +88,7 @@ fn an_existing_log_is_not_replaced_by_a_dedicated_directory() {
     let why = refusal(&mut member);
     assert!(why.contains("move the files there") && !wals.exists(), "{why}");
     fs::rename(data.join("member/wal"), &wals).unwrap();
-    starts(&mut member);
+    member.start_healthy();
     assert_eq!(value(&member), b"v\n");
 
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_string();
@@ -119,7 +114,7 @@ fn an_existing_log_is_not_replaced_by_a_dedicated_directory() {
     assert!(why.contains("holds a snapshot and no log"), "{why}");
     for flag in [&wals, ""] {
         member.set("wal-dir", flag);
-        starts(&mut member);
+        member.start_healthy();
         assert_eq!(value(&member), b"v\n");
         member.terminate();
     }
@@ -140,7 +135,7 @@ fn an_import_puts_the_new_log_in_the_dedicated_directory() {
             symlink(&wals, data.join("member/wal")).unwrap();
             let flag = member.setting("wal-dir").to_string();
             member.set("wal-dir", "");
-            starts(&mut member);
+            member.start_healthy();
             member.terminate();
             member.set("wal-dir", &flag);
         }
@@ -152,7 +147,7 @@ fn an_import_puts_the_new_log_in_the_dedicated_directory() {
             fs::rename(wals.join("imported"), wals.join("import.new")).unwrap();
         }
         for _ in 0..2 {
-            starts(&mut member);
+            member.start_healthy();
             let users = member.etcdctl(&["user", "list"]).stdout;
             assert_eq!(users, b"alice\nroot\n", "{crash:?}");
             member.terminate();
@@ -171,7 +166,7 @@ fn an_import_puts_the_new_log_in_the_dedicated_directory() {
 #[test]
 fn the_log_file_shows_slow_requests_in_the_given_format() {
     let folder = Folder::new("slow-requests");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let log = folder.path().join("etcd.log");
     for flag in [
         &format!("--log-outputs={}", log.display()),
@@ -187,7 +182,7 @@ fn the_log_file_shows_slow_requests_in_the_given_format() {
     ] {
         member.flag(flag);
     }
-    starts(&mut member);
+    member.start_healthy();
     assert!(member.etcdctl(&["put", "k", "secret"]).status.success());
     let locked = fs::read_to_string(format!("/proc/{}/status", member.id())).unwrap();
     let locked = locked.lines().find_map(|line| line.strip_prefix("VmLck:")).unwrap().trim() != "0 kB";
@@ -216,7 +211,7 @@ fn the_log_file_shows_slow_requests_in_the_given_format() {
 #[tokio::test]
 async fn a_member_keeps_its_limits_and_serves_http_on_a_port_of_its_own() {
     let folder = Folder::new("limits");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let http = format!("127.0.0.1:{}", free_port());
     for flag in [
         &format!("--listen-client-http-urls=http://{http}"),
@@ -231,7 +226,7 @@ async fn a_member_keeps_its_limits_and_serves_http_on_a_port_of_its_own() {
         member.flag(flag);
     }
     let grpc = std::mem::replace(&mut member.client, http);
-    starts(&mut member);
+    member.start_healthy();
     assert!(member.log_text().contains("--unsafe-no-fsync disables fsync"));
     assert!(member.http_get("/metrics").unwrap().1.contains("grpc_server_handling_seconds"));
     assert_eq!(member.http_post("/v3/kv/range", "{}").0, 404, "the gateway is off");

@@ -1,8 +1,7 @@
 //! Data directories and snapshots that earlier versions wrote open whole: core/tests/data/formats.
 use crate::{
     directories::{fixtures, lay_out_files},
-    snapshots::{hash_kv, stdout_of},
-    support::{Folder, Member, cluster, etcdutl},
+    support::{Folder, Member, alone, etcdutl, hash_kv, stdout_of},
 };
 use std::{fs, path::Path};
 
@@ -31,14 +30,13 @@ fn directories_and_snapshots_of_earlier_versions_open_whole() {
         };
         let expected = (hash.parse().unwrap(), revision.parse().unwrap(), compacted.parse().unwrap());
         let folder = Folder::new(&format!("formats-{version}"));
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         lay_out_files(
             &formats.join(version).join("member"),
             &Path::new(member.setting("data-dir")).join("member"),
         );
         for _ in 0..2 {
-            member.start();
-            member.wait_healthy();
+            member.start_healthy();
             check(&member, version, expected);
             member.terminate();
         }
@@ -54,8 +52,7 @@ fn directories_and_snapshots_of_earlier_versions_open_whole() {
             "--keep-revisions",
         ]));
         member.set("data-dir", to);
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
         check(&member, version, expected);
     }
 }

@@ -1,6 +1,6 @@
 //! The JSON gateway of a real member. `http/gateway` has tests of the JSON mapping; scripts/compare-gateway.sh compares all
 //! paths with a real etcd.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, started};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -9,9 +9,7 @@ use std::{
 
 fn one(name: &str) -> (Folder, Member) {
     let folder = Folder::new(&format!("gateway-{name}"));
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     (folder, member)
 }
 

@@ -1,6 +1,6 @@
 //! Membership changes under load: a cluster grows from one member to three, replaces one, and shrinks to one.
 
-use crate::support::{Folder, Member, cluster, etcdctl, free_port, retry};
+use crate::support::{Folder, Member, cluster, etcdctl, free_port, retry, started_cluster};
 use detcd_proto::etcdserverpb as pb;
 use std::{
     sync::{
@@ -43,8 +43,7 @@ fn id_in(output: &str) -> String {
 async fn membership_changes_lose_no_acknowledged_write() {
     let folder = Folder::new("growing");
     let mut members = cluster(&folder, 1);
-    members[0].start();
-    members[0].wait_healthy();
+    members[0].start_healthy();
     let listed = Arc::new(Mutex::new(vec![members[0].client.clone()]));
     let (acked, stop) = (Acked::default(), Arc::new(AtomicBool::new(false)));
     let writers: Vec<_> = (0..4)
@@ -130,17 +129,14 @@ async fn membership_changes_lose_no_acknowledged_write() {
 
     // --force-new-cluster works on a one-member cluster as well.
     members[2].flag("--force-new-cluster");
-    members[2].start();
-    members[2].wait_healthy();
+    members[2].start_healthy();
     members[2].terminate();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_needs_the_right_member_list_and_force_new_cluster_drops_the_others() {
     let folder = Folder::new("joining");
-    let mut members = cluster(&folder, 3);
-    members.iter_mut().for_each(Member::start);
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, 3);
     assert!(members[1].etcdctl(&["put", "k", "v"]).status.success());
 
     // The cluster does not have this member.
@@ -173,8 +169,7 @@ async fn a_join_needs_the_right_member_list_and_force_new_cluster_drops_the_othe
     members[2].kill();
     members[1].kill();
     members[1].flag("--force-new-cluster");
-    members[1].start();
-    members[1].wait_healthy();
+    members[1].start_healthy();
     let list = String::from_utf8(members[1].etcdctl(&["member", "list"]).stdout).unwrap();
     assert_eq!(list.lines().count(), 1, "{list}");
     assert_eq!(members[1].etcdctl(&["get", "k", "--print-value-only"]).stdout, b"v\n");

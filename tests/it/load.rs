@@ -1,15 +1,13 @@
 //! The load generator of `cargo xtask bench`, whose requests a server must answer.
 
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, started};
 use detcd_load::{Amount, Kind, Load, RANGE_KEYS, Request, run};
 use std::time::Duration;
 
 #[test]
 fn the_load_generator_gets_right_responses_of_every_kind() {
     let folder = Folder::new("load");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     let load = |kind, amount| Load {
         address: member.client.clone(),
         kind,

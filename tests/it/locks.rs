@@ -1,5 +1,5 @@
 //! The Lock and Election services, and etcdctl's commands for them.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, in_time, started};
 use detcd_proto::{
     etcdserverpb as pb,
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
@@ -14,19 +14,8 @@ use std::{
     process::{Child, Command, Stdio},
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Code, Status};
-
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    timeout(Duration::from_secs(60), work).await.expect("done in time")
-}
-
-fn member(folder: &Folder) -> Member {
-    let mut member = cluster(folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
-    member
-}
 
 async fn grant(member: &Member, id: i64, ttl: i64) -> i64 {
     let request = pb::LeaseGrantRequest { id, ttl };
@@ -65,7 +54,7 @@ fn unknown<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
 #[tokio::test]
 async fn a_lock_is_granted_in_the_order_of_requests() {
     let folder = Folder::new("locks-order");
-    let member = member(&folder);
+    let member = started(&folder, &[]);
     let mut locks = LockClient::new(member.channel());
     let lock = |lease: i64| LockRequest { name: "l".into(), lease };
     for lease in [0x10, 0xab, -1] {
@@ -116,7 +105,7 @@ async fn a_lock_is_granted_in_the_order_of_requests() {
 #[tokio::test]
 async fn invalid_requests_have_etcds_errors() {
     let folder = Folder::new("locks-odd");
-    let member = member(&folder);
+    let member = started(&folder, &[]);
     let mut locks = LockClient::new(member.channel());
     let unknown_lease = locks.lock(LockRequest { name: "l".into(), lease: 7 }).await;
     assert_eq!(unknown(unknown_lease), "etcdserver: requested lease not found");
@@ -144,7 +133,7 @@ async fn invalid_requests_have_etcds_errors() {
 #[tokio::test]
 async fn an_election_is_won_proclaimed_observed_and_resigned() {
     let folder = Folder::new("elections");
-    let member = member(&folder);
+    let member = started(&folder, &[]);
     let mut elections = ElectionClient::new(member.channel());
     let name = || LeaderRequest { name: "e".into() };
     let campaign = |lease: i64, value: &str| CampaignRequest {
@@ -219,7 +208,7 @@ fn etcdctl(member: &Member, args: &[&str]) -> Child {
 #[tokio::test]
 async fn etcdctl_holds_locks_and_campaigns() {
     let folder = Folder::new("locks-etcdctl");
-    let member = member(&folder);
+    let member = started(&folder, &[]);
     let mut holder = etcdctl(&member, &["lock", "l"]);
     let held = first_line(&mut holder);
     let waiter =

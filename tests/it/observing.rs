@@ -1,5 +1,5 @@
 //! The audit log of a member, its traces, the steps of slow requests, and profiles.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, alone, started};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{HeaderMap, Request, Response, body::Incoming, header, server::conn::http2, service::service_fn};
@@ -49,7 +49,7 @@ fn contains(data: &[u8], part: &[u8]) -> bool {
 async fn calls_are_audited_traced_and_timed() {
     let folder = Folder::new("observing");
     let (address, mut exports) = collector().await;
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let audit = folder.path().join("audit/calls.log");
     for flag in [
         &format!("--audit-log={}", audit.display()),
@@ -63,8 +63,7 @@ async fn calls_are_audited_traced_and_timed() {
     ] {
         member.flag(flag);
     }
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     let put = |request: Value| assert_eq!(member.http_post("/v3/kv/put", &request.to_string()).0, 200);
     put(json!({"key": "YQ==", "value": "c2VjcmV0"}));
     let mut reply = String::new();
@@ -126,14 +125,11 @@ fn profile(member: &Member, path: &str) -> Vec<u8> {
 #[test]
 fn profiles_name_the_functions_of_the_member() {
     let folder = Folder::new("profiles");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let mut member = started(&folder, &[]);
     assert_eq!(member.http_get("/debug/pprof/").unwrap().0, 404);
     member.terminate();
     member.flag("--enable-pprof");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert!(member.http_get("/debug/pprof/").unwrap().1.contains("profile?seconds="));
     assert!(member.http_get("/debug/pprof/cmdline").unwrap().1.contains("\0--enable-pprof"));
     assert!(member.http_get("/debug/pprof/goroutine").unwrap().1.contains(" reactor-0 "));

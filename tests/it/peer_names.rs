@@ -1,6 +1,6 @@
 //! `--peer-cert-allowed-cn` holds for each connection between members, in both directions.
 use crate::{
-    support::{Folder, cluster},
+    support::{Folder, alone},
     tls::issue,
 };
 use detcd_runtime_tokio::{
@@ -24,7 +24,7 @@ async fn exchange(variables: &[(&str, &str)]) -> (bool, bool) {
     issue(folder.path(), &["member", "other"]);
     let file = |name: &str| folder.path().join(name).display().to_string();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let url = member.setting("listen-peer-urls").replace("http", "https");
     let name = member.setting("name").to_string();
     member.set("listen-peer-urls", &url);

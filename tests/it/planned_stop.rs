@@ -1,7 +1,7 @@
 //! Members that stop while clients write, as in a rolling restart. A write that was refused must not have been done, or
 //! its client does it twice. `STOPS=100` stops each of them so often.
 
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, started_cluster};
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
@@ -98,9 +98,7 @@ fn leader(members: &[Member], runtime: &Runtime) -> usize {
 fn stop_under_load(size: usize) {
     let stops = std::env::var("STOPS").map_or(2, |stops| stops.parse().expect("STOPS is a number"));
     let folder = Folder::new("planned-stop");
-    let mut members = cluster(&folder, size);
-    members.iter_mut().for_each(Member::start);
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, size);
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     // By error: how many requests had it, and how many of them were done.
@@ -120,8 +118,7 @@ fn stop_under_load(size: usize) {
         members[at].terminate();
         let json: Vec<_> = json.into_iter().filter_map(|client| client.join().unwrap()).collect();
         let grpc: Vec<_> = grpc.into_iter().filter_map(|client| runtime.block_on(client).unwrap()).collect();
-        members[at].start();
-        members[at].wait_healthy();
+        members[at].start_healthy();
         let mut reader = BufReader::new(TcpStream::connect(&members[at].client).unwrap());
         for Unwritten { key, error } in json {
             let (status, found) = post(&mut reader, "range", &json!({ "key": key })).unwrap();

@@ -1,8 +1,5 @@
 //! `etcd gateway` and `etcd grpc-proxy` in front of members.
-use crate::{
-    snapshots::stdout_of,
-    support::{Folder, Member, cluster, etcdctl, proxy},
-};
+use crate::support::{Folder, Member, alone, cluster, etcdctl, get, proxy, put, started_cluster, stdout_of};
 use detcd_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     mvccpb::event::EventType,
@@ -31,26 +28,10 @@ use tonic::{
     },
 };
 
-fn started(folder: &Folder, count: usize) -> Vec<Member> {
-    let mut members = cluster(folder, count);
-    members.iter_mut().for_each(Member::start);
-    members.iter_mut().for_each(Member::wait_healthy);
-    members
-}
-
 fn started_proxy(folder: &Folder, members: &[Member], flags: &[&str]) -> Member {
     let mut proxy = proxy(folder, "grpc-proxy", members, flags);
-    proxy.start();
-    proxy.wait_healthy();
+    proxy.start_healthy();
     proxy
-}
-
-fn put(key: &str, value: &str) -> pb::PutRequest {
-    pb::PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() }
-}
-
-fn get(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
 struct Watches {
@@ -99,7 +80,7 @@ fn create(key: &str) -> pb::WatchCreateRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_share_one_watch_of_the_member() {
     let folder = Folder::new("proxy-watch");
-    let members = started(&folder, 1);
+    let members = started_cluster(&folder, 1);
     let proxy = started_proxy(&folder, &members, &[]);
     let mut kv = proxy.kv();
     kv.put(put("k", "1")).await.unwrap();
@@ -161,7 +142,7 @@ async fn many_watchers_share_one_watch_of_the_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_on_every_key_and_no_client_sees_it() {
     let folder = Folder::new("proxy-namespace");
-    let members = started(&folder, 1);
+    let members = started_cluster(&folder, 1);
     let proxy = started_proxy(&folder, &members, &["--namespace=app/"]);
     let (mut kv, mut direct) = (proxy.kv(), members[0].kv());
     direct.put(put("secret", "")).await.unwrap();
@@ -256,8 +237,7 @@ async fn clients_of_the_proxy_do_not_notice_that_a_member_dies() {
             }
         };
         assert_eq!((renewed.id, renewed.ttl), (7, 600));
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
     }
     let list = loop {
         let list = stdout_of(etcdctl(&proxy.client, &["member", "list"]));
@@ -312,13 +292,11 @@ fn a_proxy_that_waits_for_the_cluster_ends_by_a_signal() {
 fn the_gateway_leaves_out_an_endpoint_until_it_is_back() {
     let folder = Folder::new("gateway");
     let mut members = cluster(&folder, 1);
-    let lost = cluster(&folder, 1).remove(0);
-    members[0].start();
-    members[0].wait_healthy();
+    let lost = alone(&folder);
+    members[0].start_healthy();
     members.push(lost);
     let mut gateway = proxy(&folder, "gateway", &members, &["--retry-delay=50ms"]);
-    gateway.start();
-    gateway.wait_healthy();
+    gateway.start_healthy();
     for number in 0..4 {
         stdout_of(gateway.etcdctl(&["put", "k", &number.to_string()]));
     }

@@ -1,5 +1,5 @@
 //! `--record`: the files of the flight recorder, and their replay by the same core.
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, alone};
 use bytes::Bytes;
 use detcd_core::{ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Ticket};
 use detcd_driver::recorder::{self, Group, Player, read_head};
@@ -159,12 +159,11 @@ fn a_recording_without_room_ends_and_the_member_does_not() {
 fn a_server_is_recorded_with_every_restart() {
     const SECRET: &str = "a value that nobody else is to read, long enough to be found";
     let folder = Folder::new("recorded-server");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     member.flag(&format!("--record={}", folder.path().join("recording").display()));
     member.flag("--record-hashed-values=true");
     for _ in 0..2 {
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
         assert!(member.etcdctl(&["put", "the key", SECRET]).status.success());
         let (_, metrics) = member.http_get("/metrics").unwrap();
         assert!(metrics.contains("\netcd_server_recording 1\n"), "{metrics}");
@@ -188,7 +187,7 @@ fn a_server_is_recorded_with_every_restart() {
 #[test]
 fn a_start_that_cannot_record_says_so() {
     let folder = Folder::new("unrecordable");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
     member.flag(&format!("--record={}", file.display()));

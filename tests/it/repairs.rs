@@ -1,5 +1,5 @@
 //! Members and clusters that come back with the commands that logs and `etcdctl diagnose` name.
-use crate::support::{Folder, Member, cluster, etcdctl, retry};
+use crate::support::{Folder, Member, etcdctl, retry, started_cluster};
 use std::{
     fs::File,
     path::Path,
@@ -55,9 +55,7 @@ fn part<'a>(text: &'a str, begin: &str, end: &str) -> &'a str {
 #[test]
 fn members_without_their_data_join_again() {
     let folder = Folder::new("repairs");
-    let mut members = cluster(&folder, 3);
-    members.iter_mut().for_each(Member::start);
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, 3);
     retry(&members[0], &["put", "k", "v"]);
 
     members[2].kill();
@@ -74,8 +72,7 @@ fn members_without_their_data_join_again() {
     let (name, peer) =
         (members[1].setting("name").to_owned(), members[1].setting("listen-peer-urls").to_owned());
     members[1].set("initial-cluster", &format!("{name}={peer}"));
-    members[1].start();
-    members[1].wait_healthy();
+    members[1].start_healthy();
     retry(&members[1], &["put", "other", "data"]);
     let found = diagnosis(&members[0]);
     assert!(found.starts_with("unhealthy: m1 has begun a cluster of its own ("), "{found}");
@@ -90,15 +87,12 @@ fn members_without_their_data_join_again() {
 #[test]
 fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
     let folder = Folder::new("forced");
-    let mut members = cluster(&folder, 3);
-    members.iter_mut().for_each(Member::start);
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, 3);
     retry(&members[0], &["put", "k", "v"]);
     members.iter_mut().for_each(Member::kill);
 
     members[0].flag("--force-new-cluster-once");
-    members[0].start();
-    members[0].wait_healthy();
+    members[0].start_healthy();
     let count = |member: &Member| retry(member, &["member", "list"]).lines().count();
     assert_eq!(count(&members[0]), 1);
     let mark = Path::new(members[0].setting("data-dir")).join("member/forced-new-cluster");
@@ -108,12 +102,10 @@ fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
     let lines = retry(&members[0], &["member", "add", "new", "--peer-urls", &peer]);
     let (_, port) = peer.rsplit_once(':').unwrap();
     let mut new = Member::joining(&folder, "new", port.parse().unwrap(), &lines);
-    new.start();
-    new.wait_healthy();
+    new.start_healthy();
 
     members[0].terminate();
-    members[0].start();
-    members[0].wait_healthy();
+    members[0].start_healthy();
     assert!(members[0].log_text().contains("--force-new-cluster-once has acted before"));
     assert_eq!(count(&members[0]), 2);
     members[0].terminate();
@@ -122,8 +114,7 @@ fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
     // etcd's flag acts at every start.
     new.kill();
     members[0].flag("--force-new-cluster");
-    members[0].start();
-    members[0].wait_healthy();
+    members[0].start_healthy();
     assert_eq!(count(&members[0]), 1);
     assert!(members[0].log_text().contains("--force-new-cluster-once would not"));
 }

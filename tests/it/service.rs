@@ -1,5 +1,5 @@
 //! The life of the process: messages to systemd, log lines, signals and exit codes. A datagram socket stands in for systemd.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, alone, cluster, started};
 use std::{
     os::{
         linux::net::SocketAddrExt as _,
@@ -26,10 +26,6 @@ pub fn wait_for(systemd: &UnixDatagram, wanted: &str) -> Vec<String> {
         }
         before.push(message);
     }
-}
-
-fn alone(folder: &Folder) -> Member {
-    cluster(folder, 1).remove(0)
 }
 
 /// The lines of a member's log, each as its object.
@@ -159,9 +155,7 @@ fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
 #[test]
 fn a_start_that_fails_has_etcds_exit_code_and_a_last_line_with_the_cause() {
     let folder = Folder::new("exit-codes");
-    let mut running = alone(&folder);
-    running.start();
-    running.wait_healthy();
+    let running = started(&folder, &[]);
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     let below_file = format!("--data-dir={}/data", file.display());

@@ -1,5 +1,6 @@
 //! Members in this process, called over gRPC and HTTP/1. The other modules start real processes.
 
+use crate::support::{Folder, get, in_time, put};
 use detcd::{
     config::{FLAGS, Settings, Values},
     process::notify::Notifier,
@@ -23,43 +24,15 @@ use detcd_runtime_tokio::{
     },
     threads::Reactors,
 };
-use std::{
-    fs,
-    net::TcpListener,
-    path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    time::{sleep, timeout},
+    time::sleep,
 };
 use tonic::{
     Code, Request, Status, codec::CompressionEncoding, codegen::tokio_stream::iter, transport::Channel,
 };
-
-/// Long enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new() -> Folder {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Folder(std::env::temp_dir().join(format!("detcd-serving-{}-{number}", std::process::id())))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
-    }
-}
 
 /// The settings and sockets of a member that can be restarted.
 struct Site {
@@ -129,18 +102,6 @@ impl Site {
     }
 }
 
-fn put(key: &str, value: &str) -> pb::PutRequest {
-    pb::PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..Default::default() }
-}
-
-fn get(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.to_string().into(), ..Default::default() }
-}
-
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    timeout(TIMEOUT, work).await.expect("done in time")
-}
-
 /// Makes an HTTP/1 request; returns the head and the body.
 async fn page(site: &Site, method: &str, path: &str) -> (String, String) {
     page_of(&site.listeners.client[0], method, path).await
@@ -158,8 +119,8 @@ async fn page_of(place: &Place, method: &str, path: &str) -> (String, String) {
 
 #[tokio::test]
 async fn a_member_serves_the_keyspace_and_keeps_it_over_a_restart() {
-    let folder = Folder::new();
-    let site = &sites(1, &folder.0)[0];
+    let folder = Folder::new("serving");
+    let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let mut kv = site.kv();
     let first = in_time(kv.put(put("foo", "bar"))).await.unwrap().into_inner();
@@ -213,8 +174,8 @@ async fn a_member_serves_the_keyspace_and_keeps_it_over_a_restart() {
 
 #[tokio::test]
 async fn watches_and_keep_alives_use_streams() {
-    let folder = Folder::new();
-    let site = &sites(1, &folder.0)[0];
+    let folder = Folder::new("serving");
+    let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let (mut kv, mut leases) = (site.kv(), LeaseClient::new(site.channel()));
 
@@ -273,8 +234,8 @@ async fn watches_and_keep_alives_use_streams() {
 
 #[tokio::test]
 async fn every_watcher_of_a_stream_receives_an_event() {
-    let folder = Folder::new();
-    let site = &sites(1, &folder.0)[0];
+    let folder = Folder::new("serving");
+    let site = &sites(1, folder.path())[0];
     let member = site.start().await;
 
     // Their ids have different lengths, and their responses do not fit into one chunk.
@@ -299,8 +260,8 @@ async fn every_watcher_of_a_stream_receives_an_event() {
 
 #[tokio::test]
 async fn invalid_calls_have_etcds_errors() {
-    let folder = Folder::new();
-    let site = &sites(1, &folder.0)[0];
+    let folder = Folder::new("serving");
+    let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let mut kv = site.kv();
     let code_and_message = |status: Status| (status.code(), status.message().to_string());
@@ -357,8 +318,8 @@ async fn invalid_calls_have_etcds_errors() {
 
 #[tokio::test]
 async fn the_client_port_serves_http_1_pages() {
-    let folder = Folder::new();
-    let site = &sites(1, &folder.0)[0];
+    let folder = Folder::new("serving");
+    let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     in_time(member.ready()).await;
     for (method, path, status, body) in [
@@ -411,8 +372,8 @@ async fn the_client_port_serves_http_1_pages() {
 
 #[tokio::test]
 async fn a_cluster_keeps_serving_while_members_restart() {
-    let folder = Folder::new();
-    let sites = sites(3, &folder.0);
+    let folder = Folder::new("serving");
+    let sites = sites(3, folder.path());
     let mut members = Vec::new();
     for site in &sites {
         members.push(Some(site.start().await));

@@ -1,5 +1,5 @@
 //! Startup settings, log lines that scripts wait for, and commands in pipelines.
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, alone, started};
 use std::{
     io::{BufRead as _, BufReader},
     os::unix::process::ExitStatusExt as _,
@@ -12,7 +12,7 @@ use std::{
 fn a_member_starts_from_a_configuration_file() {
     let folder = Folder::new("config-file");
     let path = folder.path().join("etcd.conf.yml");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let keys = ["data-dir", "listen-client-urls", "advertise-client-urls", "listen-peer-urls"];
     let urls = ["initial-advertise-peer-urls", "initial-cluster"];
     let lines = keys.iter().chain(&urls).map(|key| format!("{key}: {}\n", member.setting(key)));
@@ -20,8 +20,7 @@ fn a_member_starts_from_a_configuration_file() {
     std::fs::write(&path, &text).unwrap();
     member.flag("--name=other");
     member.flag(&format!("--config-file={}", path.display()));
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     let list = member.etcdctl(&["member", "list"]);
     assert!(String::from_utf8(list.stdout).unwrap().contains(", m0, "));
     let log = member.log_text();
@@ -84,10 +83,8 @@ fn an_unreadable_configuration_file_ends_the_start() {
 fn a_second_process_waits_for_the_data_directory() {
     let folder = Folder::new("hand-over");
     // Three processes with the same name and data directory, on different ports.
-    let (mut first, mut second, mut third) =
-        (cluster(&folder, 1).remove(0), cluster(&folder, 1).remove(0), cluster(&folder, 1).remove(0));
-    first.start();
-    first.wait_healthy();
+    let (mut first, mut second, mut third) = (alone(&folder), alone(&folder), alone(&folder));
+    first.start_healthy();
     assert!(first.etcdctl(&["put", "a", "1"]).status.success());
     second.start();
     third.start();
@@ -115,9 +112,7 @@ fn a_closed_pipe_ends_a_command_silently() {
 #[test]
 fn the_command_of_a_watch_does_not_read_standard_input() {
     let folder = Folder::new("watch-input");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     assert!(member.etcdctl(&["put", "a", "1"]).status.success());
     let mut watch = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
         .env_clear()
@@ -140,9 +135,7 @@ fn the_command_of_a_watch_does_not_read_standard_input() {
 #[test]
 fn the_log_has_the_lines_that_scripts_wait_for() {
     let folder = Folder::new("lines");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     for value in ["1", "2"] {
         assert!(member.etcdctl(&["put", "a", value]).status.success());
     }

@@ -1,6 +1,6 @@
 //! One real member, used through etcdctl.
 
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, started};
 use std::{
     io::{BufRead, BufReader},
     process::{Command, Stdio},
@@ -8,9 +8,7 @@ use std::{
 
 fn one(name: &str) -> (Folder, Member) {
     let folder = Folder::new(name);
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &[]);
     (folder, member)
 }
 
@@ -50,13 +48,11 @@ fn writes_survive_kill_9_and_a_shutdown() {
     let (_folder, mut member) = one("restart");
     session(&member, &["put", "a", "1"], "OK\n");
     member.kill();
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     session(&member, &["get", "a"], "a\n1\n");
     session(&member, &["put", "b", "2"], "OK\n");
     member.terminate();
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     session(&member, &["get", "--prefix", ""], "a\n1\nb\n2\n");
 }
 

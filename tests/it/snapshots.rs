@@ -1,35 +1,8 @@
 //! Snapshots: saved, inspected and restored into new clusters; and `etcdutl import`.
-use crate::support::{Folder, Member, cluster, etcdutl, free_port, retry};
-use std::{fs, path::Path, process::Output};
-
-/// Standard output of a command that must succeed.
-pub fn stdout_of(output: Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{out}{err}");
-    out.into_owned()
-}
-
-/// Exit code and last error line of a command that must fail.
-pub fn error_of(output: Output) -> (i32, String) {
-    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    let err = String::from_utf8_lossy(&output.stderr);
-    (output.status.code().unwrap(), err.lines().last().unwrap_or_default().to_string())
-}
-
-pub fn json(text: &str) -> serde_json::Value {
-    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
-}
-
-/// Hash, revision and compaction revision of a member's keyspace.
-pub fn hash_kv(member: &Member) -> (u64, u64, i64) {
-    let answer = json(&stdout_of(member.etcdctl(&["endpoint", "hashkv", "-w", "json"])));
-    let hash = &answer[0]["HashKV"];
-    (
-        hash["hash"].as_u64().unwrap(),
-        hash["header"]["revision"].as_u64().unwrap(),
-        hash["compact_revision"].as_i64().unwrap(),
-    )
-}
+use crate::support::{
+    Folder, Member, alone, error_of, etcdutl, free_port, hash_kv, json, retry, started, stdout_of,
+};
+use std::{fs, path::Path};
 
 fn whole_hash(member: &Member) -> u64 {
     let (code, body) = member.http_post("/v3/maintenance/hash", "{}");
@@ -39,8 +12,7 @@ fn whole_hash(member: &Member) -> u64 {
 
 fn restart(member: &mut Member) {
     member.terminate();
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
 }
 
 /// The arguments that restore a snapshot into this member's data directory.
@@ -55,9 +27,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
     let folder = Folder::new("snapshots");
     let file = folder.path().join("saved.db");
     let file = file.to_str().unwrap();
-    let mut member = cluster(&folder, 1).remove(0);
-    member.start();
-    member.wait_healthy();
+    let mut member = started(&folder, &[]);
     for round in 0..40 {
         stdout_of(member.etcdctl(&["put", &format!("k{}", round % 9), &format!("value {round}")]));
     }
@@ -98,7 +68,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
     // One new cluster keeps the revisions, one skips ahead.
     for keeps in [true, false] {
         let folder = Folder::new(if keeps { "restored-same" } else { "restored-new" });
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let initial = format!("m0={}", member.setting("initial-advertise-peer-urls"));
         let mut words = restore(file, &member, &initial);
         if keeps {
@@ -108,8 +78,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
         let (code, why) = error_of(etcdutl(&words));
         assert_eq!(code, 1);
         assert!(why.ends_with("not empty or could not be read"), "{why}");
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
         assert_eq!(stdout_of(member.etcdctl(&["get", "--prefix", ""])), keys);
         let now = hash_kv(&member);
         if keeps {
@@ -128,8 +97,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
         member.terminate();
         // detcd's checkpoints need no defragmentation, and the restored file survives it.
         stdout_of(etcdutl(&["defrag", "--data-dir", member.setting("data-dir")]));
-        member.start();
-        member.wait_healthy();
+        member.start_healthy();
         assert_eq!(hash_kv(&member), now);
         member.terminate();
     }
@@ -212,15 +180,14 @@ fn the_directory_of_an_etcd_member_is_imported() {
             let small = "0000000000000002-000000000000003f.snap";
             fs::copy(data.join("bolt/3.7.1-snapcount20.snap"), snaps.join(small)).unwrap();
         }
-        let mut member = cluster(&folder, 1).remove(0);
+        let mut member = alone(&folder);
         let from = from.to_str().unwrap();
         let words = ["import", "--from-data-dir", from, "--data-dir", member.setting("data-dir")];
         stdout_of(etcdutl(&words));
         let (_, why) = error_of(etcdutl(&words));
         assert!(why.ends_with("not empty or could not be read"), "{why}");
         for _ in 0..2 {
-            member.start();
-            member.wait_healthy();
+            member.start_healthy();
             let answer = (hash.parse().unwrap(), revision.parse().unwrap(), bound.parse().unwrap());
             assert_eq!(hash_kv(&member), answer, "{version}");
             let members = json(&stdout_of(member.etcdctl(&["member", "list", "-w", "json"])));
@@ -258,9 +225,7 @@ fn grow(folder: &Folder, by: &Member, name: &str, is_learner: bool) -> Member {
 #[test]
 fn members_that_join_a_restored_cluster_get_its_state() {
     let folder = Folder::new("restored-grows");
-    let mut old = cluster(&folder, 1).remove(0);
-    old.start();
-    old.wait_healthy();
+    let mut old = started(&folder, &[]);
     for key in 1..=3 {
         stdout_of(old.etcdctl(&["put", &format!("key{key}"), &format!("value{key}")]));
     }
@@ -270,7 +235,7 @@ fn members_that_join_a_restored_cluster_get_its_state() {
     let keys = "key1\nvalue1\nkey2\nvalue2\nkey3\nvalue3\n";
     for from in ["fixture", "restore", "keep"] {
         let folder = Folder::new(&format!("restored-grows-{from}"));
-        let mut first = cluster(&folder, 1).remove(0);
+        let mut first = alone(&folder);
         let peer_url = first.setting("initial-advertise-peer-urls").to_string();
         if from == "fixture" {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/restored");
@@ -288,8 +253,7 @@ fn members_that_join_a_restored_cluster_get_its_state() {
             words.extend((from == "keep").then_some("--keep-revisions"));
             stdout_of(etcdutl(&words));
         }
-        first.start();
-        first.wait_healthy();
+        first.start_healthy();
         let list = stdout_of(first.etcdctl(&["member", "list"]));
         let id = list.split(',').next().unwrap();
         // The fixture has another peer URL.

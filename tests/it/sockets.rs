@@ -1,5 +1,5 @@
 //! Members with Unix sockets.
-use crate::support::{Folder, cluster};
+use crate::support::{Folder, alone, cluster};
 use std::{
     io::{Read as _, Write as _},
     os::unix::net::UnixStream,
@@ -27,20 +27,19 @@ fn etcdctl(socket: &Path, args: &[&str]) -> String {
 fn the_client_socket_exists_while_the_member_runs() {
     let folder = Folder::new("client-socket");
     let (clients, metrics) = (folder.path().join("etcd.sock"), folder.path().join("metrics.sock"));
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let client = member.client.clone();
     member.flag(&format!("--listen-client-urls=http://{client},unix://{}", clients.display()));
     member.flag(&format!("--listen-metrics-urls=unix://{}", metrics.display()));
     // Kubernetes' tests advertise an address without a listener.
     member.flag("--advertise-client-urls=http://127.0.0.111:0");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(etcdctl(&clients, &["put", "a", "b"]), "OK\n");
     assert!(get(&clients, "/version").contains("\"etcdserver\":\"3."));
     assert!(get(&metrics, "/health").contains("\"health\":\"true\""));
 
     // A second process on the same directory does not replace the socket.
-    let mut other = cluster(&folder, 1).remove(0);
+    let mut other = alone(&folder);
     other.flag(&format!("--listen-client-urls=http://{},unix://{}", other.client, clients.display()));
     other.start();
     std::thread::sleep(std::time::Duration::from_millis(500));
@@ -50,8 +49,7 @@ fn the_client_socket_exists_while_the_member_runs() {
     // A killed member leaves its sockets behind, and the next start replaces them.
     member.kill();
     assert!(clients.exists() && metrics.exists());
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(etcdctl(&clients, &["get", "a"]), "a\nb\n");
     member.terminate();
     assert!(!clients.exists() && !metrics.exists());

@@ -1,6 +1,6 @@
 //! Callers without a login: the largest inputs that each listener takes, slightly larger ones, and texts that end up in the
 //! logs.
-use crate::support::{Folder, Member, cluster, free_port, proxy};
+use crate::support::{Folder, Member, alone, free_port, proxy, started};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::generated::etcdserverpb::auth_client::AuthClient;
 use serde_json::Value;
@@ -137,7 +137,7 @@ fn stalled(folder: &Folder) -> (String, File) {
 #[test]
 fn large_inputs_leave_every_listener_small() {
     let folder = Folder::new("strangers");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let (metrics, (audit, _reader)) = (format!("127.0.0.1:{}", free_port()), stalled(&folder));
     for flag in [
         format!("--listen-metrics-urls=http://{metrics}"),
@@ -149,11 +149,9 @@ fn large_inputs_leave_every_listener_small() {
     ] {
         member.flag(&flag);
     }
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     let mut proxy = proxy(&folder, "grpc-proxy", std::slice::from_ref(&member), &[]);
-    proxy.start();
-    proxy.wait_healthy();
+    proxy.start_healthy();
 
     let peers = member.setting("listen-peer-urls").strip_prefix("http://").unwrap().to_string();
     let key = |bytes: usize| format!("{{\"key\":\"{}\",\"serializable\":true}}", "YWFh".repeat(bytes / 3));
@@ -199,10 +197,7 @@ fn large_inputs_leave_every_listener_small() {
 #[tokio::test]
 async fn a_log_line_says_what_the_member_says() {
     let folder = Folder::new("quoted");
-    let mut member = cluster(&folder, 1).remove(0);
-    member.flag("--host-whitelist=127.0.0.1");
-    member.start();
-    member.wait_healthy();
+    let mut member = started(&folder, &["--host-whitelist=127.0.0.1"]);
     let root = |args: &[&str]| assert!(member.etcdctl(args).status.success(), "{args:?}");
     root(&["user", "add", "root:r"]);
     root(&["user", "grant-role", "root", "root"]);
@@ -231,13 +226,12 @@ async fn a_log_line_says_what_the_member_says() {
 #[test]
 fn a_caller_through_a_socket_has_no_address() {
     let folder = Folder::new("addressless");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let (socket, audit) = (folder.path().join("etcd.sock"), folder.path().join("audit.log"));
     let client = member.client.clone();
     member.set("listen-client-urls", &format!("http://{client},unix://{}", socket.display()));
     member.flag(&format!("--audit-log={}", audit.display()));
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     let claims = "X-Forwarded-For: 10.9.9.9\r\nGrpc-Metadata-X-Forwarded-For: 10.9.9.9\r\nConnection: close";
     let asked = String::from_utf8(http("POST", "/v3/kv/range", 0, "{\"key\":\"YQ==\"}")).unwrap();
     let mut stream = UnixStream::connect(&socket).unwrap();

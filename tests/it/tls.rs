@@ -1,5 +1,5 @@
 //! A member that requires client certificates.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, alone};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
@@ -34,7 +34,7 @@ pub fn issue(folder: &Path, users: &[&str]) {
 fn secured(folder: &Folder, users: &[&str]) -> Member {
     issue(folder.path(), users);
     let file = |name: &str| folder.path().join(name).display().to_string();
-    let mut member = cluster(folder, 1).remove(0);
+    let mut member = alone(folder);
     let client = member.client.clone();
     for (flag, value) in [
         ("cert-file", file("server.crt")),

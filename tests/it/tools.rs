@@ -1,22 +1,13 @@
 //! Commands of `etcdctl` and `etcdutl` that operators call by hand.
 use crate::{
     directories::lay_out,
-    snapshots::{error_of, json, stdout_of},
-    support::{Folder, Member, cluster, etcdctl, etcdutl},
+    support::{Folder, Member, error_of, etcdctl, etcdutl, json, started, stdout_of},
 };
 use std::{
     fs::File,
     path::{Path, PathBuf},
     process::Command,
 };
-
-fn started(folder: &Folder, flags: &[&str]) -> Member {
-    let mut member = cluster(folder, 1).remove(0);
-    flags.iter().for_each(|flag| member.flag(flag));
-    member.start();
-    member.wait_healthy();
-    member
-}
 
 #[test]
 fn space_lists_the_largest_prefixes() {
@@ -150,8 +141,7 @@ fn migrate_works_before_the_first_checkpoint() {
         let log = migrate(&dir, version);
         assert!(log.ends_with(&format!("up-to-date\t{{\"storage-version\": \"{version}\"}}")), "{log}");
     }
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(stdout_of(member.etcdctl(&["get", "k"])), "k\nv\n");
     assert!(!dir.join("before-import").exists(), "the directory is still detcd's");
 }
@@ -174,8 +164,7 @@ fn migrate_prepares_detcds_files_for_an_older_etcd() {
     let log = migrate(&dir, "3.6");
     assert!(log.ends_with("{\"new-storage-version\": \"3.6.0\"}"), "{log}");
     assert_eq!(storage_version(&dir.join("member/snap/db")), "3.6.0");
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(stdout_of(member.etcdctl(&["get", "k"])), format!("k\n{number}\n"));
     assert!(!dir.join("before-import").exists(), "the directory is still detcd's");
 }

@@ -1,5 +1,5 @@
 //! `--enable-v2`: the sessions of etcd 2's tutorial, and what its recipes rely on.
-use crate::support::{Folder, Member, cluster, retry};
+use crate::support::{Folder, Member, retry, started};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead as _, BufReader, Read as _},
@@ -9,11 +9,7 @@ use std::{
 
 fn one(name: &str) -> (Folder, Member) {
     let folder = Folder::new(&format!("v2-{name}"));
-    let mut member = cluster(&folder, 1).remove(0);
-    member.flag("--enable-v2");
-    member.flag("--bcrypt-cost=4");
-    member.start();
-    member.wait_healthy();
+    let member = started(&folder, &["--enable-v2", "--bcrypt-cost=4"]);
     (folder, member)
 }
 

@@ -17,8 +17,8 @@ use std::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-/// Timeout for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit of each wait, long enough for a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A temporary folder, kept if the test fails.
 pub struct Folder(PathBuf);
@@ -84,6 +84,12 @@ impl Member {
 
     pub fn start(&mut self) {
         self.start_with(&[]);
+    }
+
+    /// Starts it and waits until it is healthy.
+    pub fn start_healthy(&mut self) {
+        self.start();
+        self.wait_healthy();
     }
 
     /// Starts it with environment variables.
@@ -310,7 +316,7 @@ pub fn retry(member: &Member, args: &[&str]) -> String {
             return stdout;
         }
         let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(begin.elapsed() < Duration::from_secs(60), "{args:?}: {why}");
+        assert!(begin.elapsed() < TIMEOUT, "{args:?}: {why}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }
@@ -358,4 +364,65 @@ pub fn cluster(folder: &Folder, count: usize) -> Vec<Member> {
         }
     };
     (0..count).map(member).collect()
+}
+
+/// The only member of a new cluster, not started yet.
+pub fn alone(folder: &Folder) -> Member {
+    cluster(folder, 1).remove(0)
+}
+
+/// The only member of a new cluster, started with additional flags and healthy.
+pub fn started(folder: &Folder, flags: &[&str]) -> Member {
+    let mut member = alone(folder);
+    flags.iter().for_each(|flag| member.flag(flag));
+    member.start_healthy();
+    member
+}
+
+/// The members of a new cluster, started and healthy.
+pub fn started_cluster(folder: &Folder, count: usize) -> Vec<Member> {
+    let mut members = cluster(folder, count);
+    load::start(&mut members);
+    members
+}
+
+pub async fn in_time<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, work).await.expect("done in time")
+}
+
+pub fn put(key: &str, value: &str) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() }
+}
+
+pub fn get(key: &str) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
+}
+
+/// Standard output of a command that must succeed.
+pub fn stdout_of(output: Output) -> String {
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{out}{err}");
+    out.into_owned()
+}
+
+/// Exit code and last error line of a command that must fail.
+pub fn error_of(output: Output) -> (i32, String) {
+    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let err = String::from_utf8_lossy(&output.stderr);
+    (output.status.code().unwrap(), err.lines().last().unwrap_or_default().to_string())
+}
+
+pub fn json(text: &str) -> serde_json::Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Hash, revision and compaction revision of a member's keyspace.
+pub fn hash_kv(member: &Member) -> (u64, u64, i64) {
+    let answer = json(&stdout_of(member.etcdctl(&["endpoint", "hashkv", "-w", "json"])));
+    let hash = &answer[0]["HashKV"];
+    (
+        hash["hash"].as_u64().unwrap(),
+        hash["header"]["revision"].as_u64().unwrap(),
+        hash["compact_revision"].as_i64().unwrap(),
+    )
 }

@@ -3,7 +3,7 @@ mod sequences;
 
 use crate::{
     directories::lay_out,
-    support::{Folder, cluster},
+    support::{Folder, alone},
 };
 use std::{
     collections::BTreeMap,
@@ -51,7 +51,7 @@ fn lays_out_as_0_1_0(data_dir: &Path) {
 #[test]
 fn a_copy_of_an_interrupted_import_leaves_the_original_alone() {
     let folder = Folder::new("copied-import");
-    let mut member = cluster(&folder, 1).remove(0);
+    let mut member = alone(&folder);
     let (original, copy) = (folder.path().join("original"), folder.path().join("copy"));
     lay_out("3.7.1", &original);
     let wals = original.join("wal");
@@ -66,8 +66,7 @@ fn a_copy_of_an_interrupted_import_leaves_the_original_alone() {
     sequences::run(&format!("cp -a {} {}", original.display(), copy.display()));
     let before = tree(&original);
     member.set("data-dir", copy.to_str().unwrap());
-    member.start();
-    member.wait_healthy();
+    member.start_healthy();
     assert_eq!(member.etcdctl(&["user", "list"]).stdout, b"alice\nroot\n");
     assert!(tree(&original) == before, "the original has changed");
 }
@@ -76,14 +75,13 @@ fn a_copy_of_an_interrupted_import_leaves_the_original_alone() {
 #[test]
 fn a_new_member_does_not_take_the_log_of_another() {
     let folder = Folder::new("taken-log");
-    let mut members = [cluster(&folder, 1).remove(0), cluster(&folder, 1).remove(0)];
+    let mut members = [alone(&folder), alone(&folder)];
     let wals = folder.path().join("wals");
     for member in &mut members {
         member.flag(&format!("--wal-dir={}", wals.display()));
     }
     let [first, second] = &mut members;
-    first.start();
-    first.wait_healthy();
+    first.start_healthy();
     first.terminate();
     second.set("data-dir", folder.path().join("second").to_str().unwrap());
     let before = tree(&wals);

@@ -3,10 +3,7 @@
 //! Each of them serves exactly its own writes, or refuses to start with a command that helps and changes nothing.
 //! `WAL_DIR_SEED=n` runs one seed, `WAL_DIR_SEEDS=n` more than the usual few.
 use super::{lays_out_as_0_1_0, tree};
-use crate::{
-    snapshots::{json, stdout_of},
-    support::{Folder, Member, cluster, etcdutl},
-};
+use crate::support::{Folder, Member, alone, etcdutl, json, stdout_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
@@ -108,7 +105,7 @@ impl World {
         let root = folder.path().join("dirs");
         fs::create_dir(&root).unwrap();
         let one = || {
-            let mut member = cluster(folder, 1).remove(0);
+            let mut member = alone(folder);
             member.flag("--wal-dir=");
             member
         };
