@@ -1,6 +1,7 @@
 //! Project rules that the compiler does not check, such as words forbidden in a crate, the length of files, and the style of
 //! comments. Each rule is a function that reports faults in a [`Tree`].
 
+mod arrows;
 mod comments;
 mod documents;
 mod limits;

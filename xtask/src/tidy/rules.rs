@@ -1,5 +1,6 @@
 //! The rules, with their tables of words, attributes and exceptions.
 
+use super::arrows::arrows;
 use super::comments::comments;
 use super::documents::{index, links};
 use super::limits::limits;
@@ -20,11 +21,7 @@ pub const ALL: &[Rule] = &[
         summary: "no std, clock, float, async or unordered map in core",
         check: core_words,
     },
-    Rule {
-        name: "core-arrows",
-        summary: "inside core, lower modules do not use higher ones",
-        check: core_arrows,
-    },
+    Rule { name: "arrows", summary: "inside a crate, lower modules do not use higher ones", check: arrows },
     Rule {
         name: "driver-words",
         summary: "no runtime and no operating system in driver",
@@ -91,18 +88,6 @@ const DRIVER_WORDS: &[(&str, &str)] = &[
 const DRIVER_STD: &[&str] = &["fs", "net", "thread", "time", "env", "self"];
 
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!", "#[ignore"];
-
-/// Modules of core, and the higher modules that they must not use.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("raft", &["replica", "state", "store", "command", "query", "watch", "lease", "auth"]),
-    ("store", &["replica", "raft", "state", "command", "query", "watch"]),
-    ("lease", &["replica", "raft", "command", "query", "watch"]),
-    ("auth", &["replica", "raft", "command", "query", "watch"]),
-    ("wal", &["replica", "state", "store", "command", "query", "watch", "lease", "auth"]),
-    ("command", &["replica", "raft", "watch"]),
-    ("query", &["replica", "raft", "command", "watch"]),
-    ("watch", &["replica", "raft", "command"]),
-];
 
 const LINES_MAX: usize = 600;
 
@@ -172,20 +157,6 @@ fn effect(tree: &Tree, report: Report) {
         for word in ["Effect", "Effects"] {
             for line in lines_with(&source.text, word) {
                 report(&source.path, line, format!("`{word}`: only the driver handles effects"));
-            }
-        }
-    }
-}
-
-fn core_arrows(tree: &Tree, report: Report) {
-    for (lower, uppers) in ARROWS {
-        let dir = format!("core/src/{lower}/");
-        let file = format!("core/src/{lower}.rs");
-        for source in tree.rust.iter().filter(|s| s.path.starts_with(&dir) || s.path == file) {
-            for upper in *uppers {
-                for line in lines_with(&source.shipped, &format!("crate::{upper}")) {
-                    report(&source.path, line, format!("{lower} must not use {upper}"));
-                }
             }
         }
     }

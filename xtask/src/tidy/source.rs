@@ -81,40 +81,40 @@ pub fn std_modules(code: &str) -> Vec<(usize, String)> {
     let mut from = 0;
     while let Some(at) = find_word(&code[from..], "std::").map(|at| at + from) {
         let line = code[..at].matches('\n').count() + 1;
-        let rest = &code[at + "std::".len()..];
-        if let Some(group) = rest.strip_prefix('{') {
-            found.extend(group_heads(group).into_iter().map(|name| (line, name)));
-        } else {
-            found.push((line, rest.chars().take_while(|c| is_word(*c)).collect()));
-        }
+        let entries = path_entries(&code[at + "std::".len()..]);
+        found.extend(entries.into_iter().map(|entry| (line, first_segment(entry).to_owned())));
         from = at + "std::".len();
     }
     found
 }
 
-/// First path segment of each entry of a use group, given the text after its opening brace.
-fn group_heads(group: &str) -> Vec<String> {
-    let mut heads = Vec::new();
-    let mut depth = 0;
-    let mut head = Some(String::new());
-    for c in group.chars() {
+/// The paths at the start of `code`: the entries of a group such as `{a, b::c}`, or else `code` itself.
+pub fn path_entries(code: &str) -> Vec<&str> {
+    let Some(group) = code.trim_start().strip_prefix('{') else { return vec![code.trim_start()] };
+    let (mut entries, mut start, mut depth) = (Vec::new(), 0, 0);
+    for (at, c) in group.char_indices() {
         match c {
             '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            ',' if depth == 0 => heads.extend(head.replace(String::new())),
-            c if is_word(c) => {
-                if let Some(name) = &mut head {
-                    name.push(c);
+            '}' if depth > 0 => depth -= 1,
+            ',' | '}' if depth == 0 => {
+                let entry = group[start..at].trim();
+                if !entry.is_empty() {
+                    entries.extend(path_entries(entry));
                 }
+                if c == '}' {
+                    break;
+                }
+                start = at + 1;
             }
-            c if c.is_whitespace() && head.as_ref().is_none_or(String::is_empty) => {}
-            _ => heads.extend(head.take()),
+            _ => {}
         }
     }
-    heads.extend(head);
-    heads.retain(|name| !name.is_empty());
-    heads
+    entries
+}
+
+/// The name at the start of a path, or `*`.
+pub fn first_segment(path: &str) -> &str {
+    path.split(|c| !is_word(c) && c != '*').next().unwrap_or_default()
 }
 
 fn blank(text: &str, from: usize, to: usize) -> String {

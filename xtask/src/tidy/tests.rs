@@ -110,11 +110,40 @@ fn runtime_tokio_does_not_use_effects() {
 
 #[test]
 fn higher_modules_of_core_are_not_used_by_lower_ones() {
-    check("core-arrows", "core/src/raft/leader.rs", "use crate::store::Tree;", &[1]);
-    check("core-arrows", "core/src/store.rs", "use crate::raft::Entry;", &[1]);
-    check("core-arrows", "core/src/watch/hub.rs", "crate::replica::Replica", &[1]);
-    check("core-arrows", "core/src/replica/boot.rs", "use crate::raft::Raft;", &[]);
-    check("core-arrows", "core/src/raft/leader.rs", "use crate::stored::Tree;", &[]);
+    check("arrows", "core/src/raft/leader.rs", "use crate::store::Tree;", &[1]);
+    check("arrows", "core/src/store.rs", "use crate::raft::Entry;", &[1]);
+    check("arrows", "core/src/watch/hub.rs", "crate::replica::Replica", &[1]);
+    check("arrows", "core/src/replica/boot.rs", "use crate::raft::Raft;", &[]);
+    check("arrows", "core/src/raft/leader.rs", "use crate::stored::Tree;", &[]);
+    check("arrows", "core/src/raft/leader.rs", "use crate::{limits, store::Tree};", &[1]);
+}
+
+#[test]
+fn a_room_uses_only_lower_layers() {
+    check("arrows", "src/server/run.rs", "use crate::config::Settings;\nuse crate::server::listen;", &[]);
+    check("arrows", "src/server/run.rs", "\nlet text = crate::ctl::print::draw(rows);", &[2]);
+    check("arrows", "src/logging.rs", "use crate::config::Values;", &[1]);
+    check("arrows", "src/logging.rs", "#[cfg(test)]\nuse crate::config::Values;", &[]);
+    check("arrows", "src/lib.rs", "pub use crate::ctl::etcdctl;", &[]);
+}
+
+#[test]
+fn a_room_without_a_layer_is_found() {
+    check("arrows", "src/attic/mod.rs", "//! m\n", &[0]);
+    check("arrows", "src/server/run.rs", "use crate::attic::Box;", &[1]);
+    check("arrows", "src/server/run.rs", "use crate::*;", &[1]);
+}
+
+#[test]
+fn rooms_are_found_in_groups_and_behind_super() {
+    let path = "src/client/dial.rs";
+    check("arrows", path, "use crate::{\n    cli::{Exit, write_out},\n    ctl::print,\n};", &[1]);
+    check("arrows", path, "use crate::{cli::{ctl, server}, go,};", &[]);
+    check("arrows", path, "use super::{ctl, link::Link};\npub(super) fn ctl() {}", &[]);
+    check("arrows", path, "use super::super::ctl;", &[1]);
+    check("arrows", path, "use super::{link, super::{go, ctl}};", &[1]);
+    check("arrows", "src/client/mod.rs", "use super::ctl;", &[1]);
+    check("arrows", "src/logging.rs", "mod inner {\n    use super::ctl;\n}\nuse super::ctl;", &[4]);
 }
 
 #[test]
