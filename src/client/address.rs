@@ -14,13 +14,13 @@ use crate::cli::Exit;
 pub struct Address {
     /// As given, with the scheme in lower case.
     text: String,
-    place: Place,
+    transport: Transport,
     /// Whether the scheme requires TLS or excludes it. `None` leaves it to the flags.
     tls: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Transport {
     /// Host and port.
     Tcp(String),
     /// The socket's path.
@@ -32,19 +32,19 @@ impl Address {
         let given = urls::normal(text);
         let text = given.as_str();
         // gRPC has no use for the path; Go's client drops it too.
-        let host = |rest: &str| Place::Tcp(rest.split('/').next().unwrap_or(rest).to_owned());
-        let socket = |rest: &str| Place::Unix(rest.strip_prefix("//").unwrap_or(rest).to_owned());
-        let (place, tls) = match text.split_once(':') {
+        let host = |rest: &str| Transport::Tcp(rest.split('/').next().unwrap_or(rest).to_owned());
+        let socket = |rest: &str| Transport::Unix(rest.strip_prefix("//").unwrap_or(rest).to_owned());
+        let (transport, tls) = match text.split_once(':') {
             Some(("unix", rest)) => (socket(rest), None),
             Some(("unixs", rest)) => (socket(rest), Some(true)),
             _ => match text.split_once("://") {
                 Some(("http", rest)) => (host(rest), Some(false)),
                 Some(("https", rest)) => (host(rest), Some(true)),
                 Some(_) => return Err(Exit::error(format!("unsupported URL scheme in endpoint {text}"))),
-                None => (Place::Tcp(text.to_owned()), None),
+                None => (Transport::Tcp(text.to_owned()), None),
             },
         };
-        let address = Address { place, tls, text: given };
+        let address = Address { transport, tls, text: given };
         match address.endpoint(false) {
             Ok(_) => Ok(address),
             Err(error) => Err(Exit::error(format!("invalid endpoint {address}: {error}"))),
@@ -62,34 +62,34 @@ impl Address {
 
     /// Whether the endpoints can be behind a proxy of the environment. As in etcd's client, the first one decides for all.
     pub fn may_use_proxy(addresses: &[Address]) -> bool {
-        addresses.first().is_some_and(|first| match &first.place {
-            Place::Tcp(host) => Proxies::of_environment().for_secure(host).is_some(),
-            Place::Unix(_) => true,
+        addresses.first().is_some_and(|first| match &first.transport {
+            Transport::Tcp(host) => Proxies::of_environment().for_secure(host).is_some(),
+            Transport::Unix(_) => true,
         })
     }
 
     pub fn endpoint(&self, is_secure: bool) -> Result<Endpoint, tonic::transport::Error> {
-        Endpoint::from_shared(match &self.place {
-            Place::Tcp(host) if is_secure => format!("https://{host}"),
-            Place::Tcp(host) => format!("http://{host}"),
+        Endpoint::from_shared(match &self.transport {
+            Transport::Tcp(host) if is_secure => format!("https://{host}"),
+            Transport::Tcp(host) => format!("http://{host}"),
             // Servers look for a client's certificate only if the scheme is https.
-            Place::Unix(_) if is_secure => "https://localhost".to_owned(),
-            Place::Unix(path) => format!("unix:{path}"),
+            Transport::Unix(_) if is_secure => "https://localhost".to_owned(),
+            Transport::Unix(path) => format!("unix:{path}"),
         })
     }
 
     pub fn socket(&self) -> Option<&Path> {
-        match &self.place {
-            Place::Tcp(_) => None,
-            Place::Unix(path) => Some(Path::new(path)),
+        match &self.transport {
+            Transport::Tcp(_) => None,
+            Transport::Unix(path) => Some(Path::new(path)),
         }
     }
 
     /// The name, with an optional port, that the server's certificate must contain. For a socket it is the file's name.
     pub fn server_name(&self) -> &str {
-        match &self.place {
-            Place::Tcp(host) => host,
-            Place::Unix(path) => path.rsplit('/').next().unwrap_or(path),
+        match &self.transport {
+            Transport::Tcp(host) => host,
+            Transport::Unix(path) => path.rsplit('/').next().unwrap_or(path),
         }
     }
 }

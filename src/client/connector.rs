@@ -33,7 +33,7 @@ use super::dial::reason;
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(20);
 
 /// Gets the reason if the first frame cannot be read. Dropped with the connection, or if it does not speak HTTP/2.
-type Listener = oneshot::Sender<Result<(), String>>;
+type FirstFrameSender = oneshot::Sender<Result<(), String>>;
 
 /// Connects to one endpoint.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub struct Connector {
     tcp: HttpConnector,
     proxy: Option<&'static Proxy>,
     /// Told of the first frame of the next connection.
-    first_frame: Arc<Mutex<Option<Listener>>>,
+    first_frame: Arc<Mutex<Option<FirstFrameSender>>>,
 }
 
 impl Connector {
@@ -85,7 +85,7 @@ impl Connector {
         Err(format!("error reading server preface: {why}"))
     }
 
-    async fn open(mut self, uri: Uri) -> Result<TokioIo<Heard>, StdError> {
+    async fn open(mut self, uri: Uri) -> Result<TokioIo<NotifyingStream>, StdError> {
         let stream = match (self.socket, self.proxy) {
             (Some(path), _) => Stream::Unix(UnixStream::connect(path).await?),
             (None, Some(proxy)) => Stream::Tcp(proxy.tunnel_for_grpc(&self.server_name).await?),
@@ -98,15 +98,15 @@ impl Connector {
                 secured.map_err(|error| HandshakeError(tls::go_text(&error)))?
             }
         };
-        let listener = self.first_frame.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Ok(TokioIo::new(Heard { stream, first: Vec::new(), listener }))
+        let sender = self.first_frame.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Ok(TokioIo::new(NotifyingStream { stream, first: Vec::new(), sender }))
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Heard>;
+    type Response = TokioIo<NotifyingStream>;
     type Error = StdError;
-    type Future = Pin<Box<dyn Future<Output = Result<TokioIo<Heard>, StdError>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<TokioIo<NotifyingStream>, StdError>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
         self.tcp.poll_ready(context).map_err(StdError::from)
@@ -118,32 +118,32 @@ impl Service<Uri> for Connector {
 }
 
 /// A connection that tells when the server's first frame has arrived.
-pub struct Heard {
+pub struct NotifyingStream {
     stream: Stream,
     /// The first bytes, up to the type of the frame.
     first: Vec<u8>,
-    listener: Option<Listener>,
+    sender: Option<FirstFrameSender>,
 }
 
 /// Where a frame has its type, behind its length.
 const FRAME_TYPE: usize = 3;
 const SETTINGS: u8 = 4;
 
-impl Heard {
-    fn hear(&mut self, bytes: &[u8]) {
+impl NotifyingStream {
+    fn inspect(&mut self, bytes: &[u8]) {
         let missing = FRAME_TYPE + 1 - self.first.len();
         self.first.extend(bytes.iter().take(missing));
         if let Some(kind) = self.first.get(FRAME_TYPE)
-            && let Some(listener) = self.listener.take()
+            && let Some(sender) = self.sender.take()
             && *kind == SETTINGS
         {
             // Fails if the caller no longer waits.
-            listener.send(Ok(())).ok();
+            sender.send(Ok(())).ok();
         }
     }
 }
 
-impl AsyncRead for Heard {
+impl AsyncRead for NotifyingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -151,19 +151,19 @@ impl AsyncRead for Heard {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         if let Err(error) = ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
-            if let Some(listener) = self.listener.take() {
-                listener.send(Err(tls::go_text(&error))).ok();
+            if let Some(sender) = self.sender.take() {
+                sender.send(Err(tls::go_text(&error))).ok();
             }
             return Poll::Ready(Err(error));
         }
-        if self.listener.is_some() {
-            self.hear(&buffer.filled()[before..]);
+        if self.sender.is_some() {
+            self.inspect(&buffer.filled()[before..]);
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Heard {
+impl AsyncWrite for NotifyingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -77,8 +77,8 @@ impl Dialer {
         };
         let targets = addresses.iter().zip(choice).map(tune).collect::<Result<Vec<_>, Exit>>()?;
         let mut dialer = Dialer { targets, dialling: JoinSet::new(), turn: 0 };
-        for place in 0..dialer.count() {
-            dialer.dial(place);
+        for index in 0..dialer.count() {
+            dialer.dial(index);
         }
         Ok(dialer)
     }
@@ -93,29 +93,29 @@ impl Dialer {
             self.keep(done);
         }
         loop {
-            let places = (0..self.count()).map(|step| (self.turn + step) % self.count());
+            let indices = (0..self.count()).map(|step| (self.turn + step) % self.count());
             let mut connected =
-                places.filter_map(|place| Some((place, self.targets[place].connected.clone()?)));
+                indices.filter_map(|index| Some((index, self.targets[index].connected.clone()?)));
             let first = connected.next();
             let chosen = match &first {
-                Some((place, _)) if Some(*place) == avoid => connected.next().or(first),
+                Some((index, _)) if Some(*index) == avoid => connected.next().or(first),
                 _ => first,
             };
-            if let Some((place, channel)) = chosen {
-                self.turn = (place + 1) % self.count();
-                return (place, channel);
+            if let Some((index, channel)) = chosen {
+                self.turn = (index + 1) % self.count();
+                return (index, channel);
             }
             match self.dialling.join_next().await {
                 Some(done) => self.keep(done),
-                None => (0..self.count()).for_each(|place| self.dial(place)),
+                None => (0..self.count()).for_each(|index| self.dial(index)),
             }
         }
     }
 
     /// Drops a broken connection and dials again.
-    pub fn lost(&mut self, place: usize) {
-        if self.targets[place].connected.take().is_some() {
-            self.dial(place);
+    pub fn lost(&mut self, index: usize) {
+        if self.targets[index].connected.take().is_some() {
+            self.dial(index);
         }
     }
 
@@ -139,8 +139,8 @@ impl Dialer {
 
     fn keep(&mut self, done: Result<(usize, Result<Channel, String>), tokio::task::JoinError>) {
         // A dialling task neither panics nor is cancelled while the set lives.
-        let Ok((place, result)) = done else { return };
-        let target = &mut self.targets[place];
+        let Ok((index, result)) = done else { return };
+        let target = &mut self.targets[index];
         match result {
             Ok(channel) => {
                 target.connected = Some(channel);
@@ -149,17 +149,17 @@ impl Dialer {
             Err(error) => {
                 target.error = Some(error);
                 target.pause = (target.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-                self.dial(place);
+                self.dial(index);
             }
         }
     }
 
-    fn dial(&mut self, place: usize) {
-        let Target { endpoint, connector, pause, .. } = &self.targets[place];
+    fn dial(&mut self, index: usize) {
+        let Target { endpoint, connector, pause, .. } = &self.targets[index];
         let (endpoint, connector, pause) = (endpoint.clone(), connector.clone(), *pause);
         self.dialling.spawn(async move {
             tokio::time::sleep(pause).await;
-            (place, connector.connect(&endpoint).await)
+            (index, connector.connect(&endpoint).await)
         });
     }
 }

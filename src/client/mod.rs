@@ -111,18 +111,18 @@ impl Client {
         let mut avoid = None;
         let mut attempt = 0;
         loop {
-            let (place, link) = self.link(avoid).await?;
+            let (index, link) = self.link(avoid).await?;
             let message = self.request(request.clone());
             let error = match within(self.deadline, rpc(link, message)).await? {
                 Ok(response) => return Ok(response.into_inner()),
-                Err(status) => self.classify(place, &status),
+                Err(status) => self.classify(index, &status),
             };
             attempt += 1;
             match repeat(retry, &error, &self.identity, endpoints) {
                 Some(repeat) if attempt < retry.tries() => match repeat {
                     Repeat::Same => {}
                     Repeat::Authenticated => self.renew_token().await?,
-                    Repeat::Elsewhere => avoid = Some(place),
+                    Repeat::Elsewhere => avoid = Some(index),
                 },
                 _ => return Err(error),
             }
@@ -145,7 +145,7 @@ impl Client {
     ) -> Result<(usize, Link), CallError> {
         let report_at = deadline.unwrap_or_else(|| Instant::now() + self.dial_timeout);
         let found = within(Some(report_at), self.dialer.next(avoid)).await;
-        let (place, channel) = match found {
+        let (index, channel) = match found {
             Ok(found) => found,
             Err(error) => {
                 self.dialer.report();
@@ -155,7 +155,7 @@ impl Client {
                 self.dialer.next(avoid).await
             }
         };
-        Ok((place, Link::new(channel, self.response_limit)))
+        Ok((index, Link::new(channel, self.response_limit)))
     }
 
     /// Adds the metadata of every call: API version, token, timeout.
@@ -172,10 +172,10 @@ impl Client {
     }
 
     /// Classifies an error, and dials again if the connection broke.
-    fn classify(&mut self, place: usize, status: &Status) -> CallError {
+    fn classify(&mut self, index: usize, status: &Status) -> CallError {
         let error = CallError::from_status(status);
         if error::is_local(status) && error.is_unavailable() {
-            self.dialer.lost(place);
+            self.dialer.lost(index);
         }
         let out_of_time = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         match error.code() {
@@ -199,11 +199,11 @@ impl Client {
         self.token = None;
         let dial_deadline = Instant::now() + self.dial_timeout;
         let deadline = Some(self.deadline.map_or(dial_deadline, |deadline| deadline.min(dial_deadline)));
-        let (place, link) = self.link_until(deadline, None).await?;
+        let (index, link) = self.link_until(deadline, None).await?;
         let mut request = self.request(AuthenticateRequest { name, password });
         request.set_timeout(self.dial_timeout);
         let answer = within(deadline, async { link.auth().authenticate(request).await }).await?;
-        match answer.map_err(|status| self.classify(place, &status)) {
+        match answer.map_err(|status| self.classify(index, &status)) {
             Ok(response) => {
                 self.token = response.into_inner().token.parse().ok();
                 Ok(())

@@ -51,10 +51,10 @@ impl Client {
         &mut self,
         requests: UnboundedReceiver<pb::LeaseKeepAliveRequest>,
     ) -> Result<Streaming<pb::LeaseKeepAliveResponse>, CallError> {
-        let (place, link) = self.link(None).await?;
+        let (index, link) = self.link(None).await?;
         let request = self.request(UnboundedReceiverStream::new(requests));
         let opened = within(self.deadline, async { link.lease().lease_keep_alive(request).await }).await?;
-        opened.map(|response| response.into_inner()).map_err(|status| self.classify(place, &status))
+        opened.map(|response| response.into_inner()).map_err(|status| self.classify(index, &status))
     }
 
     pub async fn member_remove(&mut self, id: u64) -> Result<pb::MemberListResponse, CallError> {

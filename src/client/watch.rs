@@ -146,12 +146,12 @@ impl Session {
         &mut self,
         outgoing: UnboundedReceiver<pb::WatchRequest>,
     ) -> Result<Streaming<pb::WatchResponse>, CallError> {
-        let (place, link) = self.client.link(None).await?;
+        let (index, link) = self.client.link(None).await?;
         let mut request = self.client.request(UnboundedReceiverStream::new(outgoing));
         // Asks a member without a leader for an error instead of silence.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let opened = within(self.client.deadline, async { link.watch().watch(request).await }).await?;
-        opened.map(|response| response.into_inner()).map_err(|status| self.client.classify(place, &status))
+        opened.map(|response| response.into_inner()).map_err(|status| self.client.classify(index, &status))
     }
 
     /// Runs one stream. Returns its error, or `None` if the caller has dropped [`Watches`].
@@ -254,8 +254,8 @@ impl Session {
             error: compacted.then(|| COMPACTED.to_owned()),
         };
         if response.watch_id == NO_WATCH_ID && reply.is_progress() {
-            let everyone: Vec<usize> = self.by_id.values().copied().collect();
-            for number in everyone {
+            let all_watchers: Vec<usize> = self.by_id.values().copied().collect();
+            for number in all_watchers {
                 self.deliver(number, reply.clone());
             }
         } else if let Some(number) = self.by_id.get(&response.watch_id).copied() {

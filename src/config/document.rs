@@ -112,7 +112,7 @@ fn cause(text: &str, near: usize) -> Option<Problem> {
 }
 
 /// A list or section whose end is not read yet.
-struct Open {
+struct OpenCollection {
     line: usize,
     anchor: usize,
     items: Vec<(usize, Rc<Content>)>,
@@ -120,7 +120,7 @@ struct Open {
 
 fn parse(text: &str) -> Result<Option<Rc<Content>>, Problem> {
     let mut anchors: BTreeMap<usize, Rc<Content>> = BTreeMap::new();
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<OpenCollection> = Vec::new();
     for event in Parser::new_from_str(text) {
         let (event, span) =
             event.map_err(|error| Problem { line: error.marker().line(), why: error.info().to_string() })?;
@@ -143,7 +143,7 @@ fn parse(text: &str) -> Result<Option<Rc<Content>>, Problem> {
                 if open.len() == DEPTH_MAX {
                     return Err(problem("too many levels"));
                 }
-                open.push(Open { line, anchor, items: Vec::new() });
+                open.push(OpenCollection { line, anchor, items: Vec::new() });
                 continue;
             }
             Event::SequenceEnd => {

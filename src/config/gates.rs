@@ -38,9 +38,9 @@ impl Gates {
     /// Returns the gates set against their fixed value, with that value.
     pub fn without_effect(text: &str) -> Vec<(&'static str, bool)> {
         let given = read(text).unwrap_or_default();
-        let differs = |&(name, way): &(&'static str, Option<bool>)| {
-            let way = way?;
-            given.get(name).is_some_and(|is_on| *is_on != way).then_some((name, way))
+        let differs = |&(name, fixed): &(&'static str, Option<bool>)| {
+            let fixed = fixed?;
+            given.get(name).is_some_and(|is_on| *is_on != fixed).then_some((name, fixed))
         };
         GATES.iter().filter_map(differs).collect()
     }

@@ -23,7 +23,7 @@ pub fn ask(prompt: &str) -> std::io::Result<String> {
     out.write_all(prompt.as_bytes())?;
     out.flush()?;
     let line = {
-        let _hidden = Hidden::begin();
+        let _echo_off = EchoOff::begin();
         read_line()?
     };
     out.write_all(b"\n")?;
@@ -51,19 +51,19 @@ fn read_line() -> std::io::Result<String> {
 }
 
 /// Disables the terminal's echo until dropped.
-struct Hidden(Option<Termios>);
+struct EchoOff(Option<Termios>);
 
-impl Hidden {
-    fn begin() -> Hidden {
+impl EchoOff {
+    fn begin() -> EchoOff {
         // Standard input is not a terminal.
-        let Ok(before) = tcgetattr(std::io::stdin()) else { return Hidden(None) };
+        let Ok(before) = tcgetattr(std::io::stdin()) else { return EchoOff(None) };
         let mut silent = before.clone();
         silent.local_modes -= LocalModes::ECHO;
-        Hidden(tcsetattr(std::io::stdin(), OptionalActions::Now, &silent).is_ok().then_some(before))
+        EchoOff(tcsetattr(std::io::stdin(), OptionalActions::Now, &silent).is_ok().then_some(before))
     }
 }
 
-impl Drop for Hidden {
+impl Drop for EchoOff {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
             // Fails only if the terminal was closed.

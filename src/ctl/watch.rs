@@ -123,8 +123,8 @@ async fn interactive(first: WatchArgs, environment: &Environment, context: &Cont
                 let Some(line) = line.map_err(Exit::invalid_input)? else {
                     return Err(Exit::invalid_input("error reading watch request line: EOF"));
                 };
-                if let Some(order) = parse_line(&line, &first, environment)? {
-                    match order {
+                if let Some(line_command) = parse_line(&line, &first, environment)? {
+                    match line_command {
                         LineCommand::Watch(request, command) => {
                             commands.push(command);
                             watches.watch(request);

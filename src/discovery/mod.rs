@@ -10,7 +10,7 @@ use registry::Joined;
 
 /// The members of a new cluster.
 #[derive(Debug)]
-pub struct Found {
+pub struct DiscoveredCluster {
     /// The given settings with these members as initial cluster.
     pub settings: Settings,
     /// The name in the certificates of the other members, if it is not that of their URL.
@@ -20,7 +20,7 @@ pub struct Found {
 }
 
 /// Finds the initial cluster for a member without data; `None` if the settings name it. Errors have etcd's texts.
-pub async fn find_cluster(settings: &Settings) -> Result<Option<Found>, String> {
+pub async fn find_cluster(settings: &Settings) -> Result<Option<DiscoveredCluster>, String> {
     if !settings.discovery.endpoints.is_empty() {
         return join(settings).await.map(Some);
     }
@@ -34,16 +34,16 @@ pub async fn find_cluster(settings: &Settings) -> Result<Option<Found>, String> 
         .map_err(|why| format!("error setting up initial cluster: {why}"))
 }
 
-fn in_domain(settings: &Settings, members: String) -> Found {
+fn in_domain(settings: &Settings, members: String) -> DiscoveredCluster {
     let has_domain = members.contains("https://") && settings.tls.peer.trusted_ca_file.is_empty();
-    Found {
+    DiscoveredCluster {
         server_name: has_domain.then(|| settings.discovery.srv_domain.clone()),
         settings: Settings { initial_cluster: members, ..settings.clone() },
         is_founder: false,
     }
 }
 
-async fn join(settings: &Settings) -> Result<Found, String> {
+async fn join(settings: &Settings) -> Result<DiscoveredCluster, String> {
     let Settings { name, discovery, .. } = settings;
     if !settings.initial_cluster_is_new {
         return Err("discovery URL should not be set when joining existing initial cluster".to_string());
@@ -61,7 +61,7 @@ async fn join(settings: &Settings) -> Result<Found, String> {
     match registry::join(discovery, me, &own).await {
         Ok(Joined { members, was_registered }) => {
             tracing::info!(cluster = members, "discovery joined cluster successfully");
-            Ok(Found { settings: with(members), server_name: None, is_founder: !was_registered })
+            Ok(DiscoveredCluster { settings: with(members), server_name: None, is_founder: !was_registered })
         }
         Err(error) => {
             let error = format!("failed to join discovery cluster ({error})");

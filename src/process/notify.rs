@@ -30,7 +30,7 @@ use tokio::{
 /// Time for systemd to take one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a start is watched.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Gives the start this much more time, in microseconds.
 const EXTEND: &str = "EXTEND_TIMEOUT_USEC=60000000";
 /// CPU time per interval from which on the process works; an idle one uses a tenth of it.
@@ -99,7 +99,7 @@ impl Notifier {
         loop {
             sleep(limit / 2).await;
             while !is_alive(&node, limit / 2).await {
-                sleep(LOOK_INTERVAL.min(limit / 4)).await;
+                sleep(POLL_INTERVAL.min(limit / 4)).await;
             }
             self.socket.tell("WATCHDOG=1").await;
         }
@@ -117,7 +117,7 @@ impl Notifier {
 
     async fn follow_start(&self, node: &Node<Tokio>) {
         let (mut ready, mut shown, mut applied) = (pin!(node.ready()), "", 0);
-        while timeout(LOOK_INTERVAL, &mut ready).await.is_err() {
+        while timeout(POLL_INTERVAL, &mut ready).await.is_err() {
             let raft = node.latest().raft_status;
             let snapshots = node.meters().all_snapshots(Direction::From);
             let is_receiving = snapshots.iter().any(|(_, meters)| meters.inflight.get() > 0);
@@ -181,7 +181,7 @@ impl Socket {
                 self.tell(EXTEND).await;
             }
             before = used;
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -53,7 +53,7 @@ struct Entry {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Found {
+pub enum Lookup {
     Response(RangeResponse),
     /// The requested revision was compacted.
     Compacted,
@@ -70,18 +70,18 @@ impl Cache {
         self.entries.len()
     }
 
-    pub fn get(&mut self, caller: &Caller, request: &RangeRequest) -> Found {
+    pub fn get(&mut self, caller: &Caller, request: &RangeRequest) -> Lookup {
         if request.revision > 0 && request.revision < self.compacted {
-            return Found::Compacted;
+            return Lookup::Compacted;
         }
         let key = key(caller, request);
         let entry = self.entries.get_mut(&key).filter(|entry| entry.added.elapsed() < AGE_MAX);
-        let Some(entry) = entry else { return Found::Nothing };
+        let Some(entry) = entry else { return Lookup::Nothing };
         self.by_use.remove(&entry.used);
         self.uses += 1;
         entry.used = self.uses;
         self.by_use.insert(self.uses, key);
-        Found::Response(entry.response.clone())
+        Lookup::Response(entry.response.clone())
     }
 
     pub fn add(&mut self, caller: &Caller, request: &RangeRequest, response: &RangeResponse) {
@@ -202,10 +202,10 @@ mod tests {
         let all = all.map(|(key, end, revision)| request(key, end, revision));
         all.iter().for_each(|request| cache.add(&caller, request, &response(5)));
         cache.written(single("b"), Some(6));
-        let left = all.each_ref().map(|request| cache.get(&caller, request) != Found::Nothing);
+        let left = all.each_ref().map(|request| cache.get(&caller, request) != Lookup::Nothing);
         assert_eq!(left, [true, false, false, true, true]);
         cache.compacted(4);
-        assert_eq!(cache.get(&caller, &all[4]), Found::Compacted);
+        assert_eq!(cache.get(&caller, &all[4]), Lookup::Compacted);
         assert_eq!((cache.len(), cache.by_use.len()), (3, 3));
     }
 
@@ -236,8 +236,8 @@ mod tests {
         cache.get(&caller, &numbered(0));
         cache.add(&caller, &numbered(ENTRIES_MAX), &response(1));
         assert_eq!((cache.len(), cache.by_use.len()), (ENTRIES_MAX, ENTRIES_MAX));
-        assert!(cache.get(&caller, &numbered(0)) != Found::Nothing);
-        assert_eq!(cache.get(&caller, &numbered(1)), Found::Nothing);
+        assert!(cache.get(&caller, &numbered(0)) != Lookup::Nothing);
+        assert_eq!(cache.get(&caller, &numbered(1)), Lookup::Nothing);
     }
 
     #[test]
@@ -251,14 +251,14 @@ mod tests {
             cache.add(&caller, &numbered(number), &large);
         }
         assert_eq!((cache.len(), cache.by_use.len()), (127, 127));
-        assert!(cache.get(&caller, &numbered(199)) != Found::Nothing);
+        assert!(cache.get(&caller, &numbered(199)) != Lookup::Nothing);
         let mut metadata = tonic::metadata::MetadataMap::new();
         metadata.insert("token", "t".repeat(ENTRY_BYTES_MAX).parse().unwrap());
         let talkative = Caller::of(&metadata);
         cache.add(&talkative, &numbered(0), &response(1));
-        assert_eq!(cache.get(&talkative, &numbered(0)), Found::Nothing, "tokens count");
+        assert_eq!(cache.get(&talkative, &numbered(0)), Lookup::Nothing, "tokens count");
         cache.entries.values_mut().for_each(|entry| entry.added -= AGE_MAX);
-        assert_eq!(cache.get(&caller, &numbered(199)), Found::Nothing);
+        assert_eq!(cache.get(&caller, &numbered(199)), Lookup::Nothing);
         cache.written(KeyRange::all(), None);
         assert_eq!((cache.len(), cache.bytes), (0, 0));
         cache.written(KeyRange::single(vec![0; WRITTEN_BYTES_MAX + 1].into()), Some(9));

@@ -1,6 +1,6 @@
 //! The KV service: writes and linearizable reads go to the cluster, serializable reads to the cache first.
 use super::{
-    cache::{Cache, Found},
+    cache::{Cache, Lookup},
     caller::Caller,
     keyspace::Keyspace,
     path,
@@ -49,15 +49,15 @@ impl Kv {
         let is_new = |response: &RangeResponse| revision(response.header) >= least;
         if asked.serializable {
             match self.with_cache(|cache| cache.get(&caller, &asked)) {
-                Found::Response(response) if is_new(&response) => {
+                Lookup::Response(response) if is_new(&response) => {
                     self.metrics.cache_hits.inc();
                     return Ok(Response::new(response));
                 }
-                Found::Compacted => {
+                Lookup::Compacted => {
                     self.metrics.cache_hits.inc();
                     return Err(grpc::status(ClientError::Compacted));
                 }
-                Found::Response(_) | Found::Nothing => self.metrics.cache_misses.inc(),
+                Lookup::Response(_) | Lookup::Nothing => self.metrics.cache_misses.inc(),
             }
         }
         let mut response: Response<RangeResponse> = self.keyspace.call(path::RANGE, request).await?;

@@ -105,7 +105,7 @@ async fn renew(upstream: Arc<Upstream>, caller: Caller, mut renewals: UnboundedR
         let mut has_answered = false;
         let opened = upstream.streaming(path::LEASE_KEEP_ALIVE, &caller, &first).await;
         // The time of the last response, or of the first renewal that waits for one.
-        let mut heard = Instant::now();
+        let mut last_activity = Instant::now();
         let why = match opened {
             Err(why) => why,
             Ok((requests, mut responses)) => loop {
@@ -113,7 +113,7 @@ async fn renew(upstream: Arc<Upstream>, caller: Caller, mut renewals: UnboundedR
                     renewal = renewals.recv() => {
                         let Some(Renewal { id, answer }) = renewal else { return };
                         if waiting.is_empty() {
-                            heard = Instant::now();
+                            last_activity = Instant::now();
                         }
                         let others = waiting.entry(id).or_default();
                         if others.is_empty() {
@@ -128,13 +128,13 @@ async fn renew(upstream: Arc<Upstream>, caller: Caller, mut renewals: UnboundedR
                             Ok(None) => break Status::unavailable("the stream has ended"),
                             Err(why) => break why,
                         };
-                        (has_answered, heard) = (true, Instant::now());
+                        (has_answered, last_activity) = (true, Instant::now());
                         for answer in waiting.remove(&response.id).unwrap_or_default() {
                             // The client may have gone.
                             answer.send(Ok(response)).ok();
                         }
                     }
-                    () = sleep_until(heard + ANSWER_TIMEOUT), if !waiting.is_empty() => {
+                    () = sleep_until(last_activity + ANSWER_TIMEOUT), if !waiting.is_empty() => {
                         break Status::unavailable("the member does not answer");
                     }
                 }

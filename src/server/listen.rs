@@ -21,25 +21,25 @@ use tokio::net::TcpSocket;
 const BACKLOG: u32 = 4096;
 
 /// A bound TCP socket.
-pub struct Place {
+pub struct BoundSocket {
     pub socket: TcpListener,
     pub security: Security,
 }
 
 /// Without TLS.
-impl From<TcpListener> for Place {
-    fn from(socket: TcpListener) -> Place {
-        Place { socket, security: Security::Plain }
+impl From<TcpListener> for BoundSocket {
+    fn from(socket: TcpListener) -> BoundSocket {
+        BoundSocket { socket, security: Security::Plain }
     }
 }
 
 /// The TCP sockets of a member, and its certificates.
 #[derive(Default)]
 pub struct Listeners {
-    pub peer: Vec<Place>,
-    pub client: Vec<Place>,
-    pub client_http: Vec<Place>,
-    pub metrics: Vec<Place>,
+    pub peer: Vec<BoundSocket>,
+    pub client: Vec<BoundSocket>,
+    pub client_http: Vec<BoundSocket>,
+    pub metrics: Vec<BoundSocket>,
     pub certificates: Certificates,
 }
 
@@ -118,7 +118,7 @@ fn warn_of_unused(url: &str, tls: Option<&Arc<Tls>>, client_cert_auth: bool, sid
 }
 
 /// Binds the TCP addresses of these URLs. `sockets` binds Unix sockets, which exist only while the member runs.
-fn bind(urls: &[String], tls: Option<&Arc<Tls>>, reuse_port: bool) -> Result<Vec<Place>, String> {
+fn bind(urls: &[String], tls: Option<&Arc<Tls>>, reuse_port: bool) -> Result<Vec<BoundSocket>, String> {
     let trouble = |error: io::Error| format!("cannot listen on {}: {error}", urls.join(","));
     let (secure, plain): (Vec<String>, Vec<String>) = urls.iter().cloned().partition(|url| is_secure(url));
     let secure = urls::addresses(&secure).map_err(trouble)?;
@@ -134,7 +134,7 @@ fn bind(urls: &[String], tls: Option<&Arc<Tls>>, reuse_port: bool) -> Result<Vec
             Some(tls) if plain.contains(&address) => Security::Either(tls.clone()),
             Some(tls) => Security::Tls(tls.clone()),
         };
-        places.push(Place { socket, security });
+        places.push(BoundSocket { socket, security });
     }
     Ok(places)
 }
@@ -164,9 +164,12 @@ pub fn sockets(
 }
 
 /// The bound TCP sockets, for this process's reactors.
-pub fn asynchronous(places: &[Place], reactors: &Reactors) -> Result<Vec<(Listener, Security)>, String> {
+pub fn asynchronous(
+    places: &[BoundSocket],
+    reactors: &Reactors,
+) -> Result<Vec<(Listener, Security)>, String> {
     let _inside = reactors.first().enter();
-    let asynchronous = |place: &Place| {
+    let asynchronous = |place: &BoundSocket| {
         let listener = place.socket.try_clone()?;
         listener.set_nonblocking(true)?;
         Ok((tokio::net::TcpListener::from_std(listener)?.into(), place.security.clone()))

@@ -86,8 +86,8 @@ pub fn main(args: &[String]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    for (gate, way) in Gates::without_effect(values.text("feature-gates")) {
-        tracing::warn!("feature-gate" = gate, always = way, "this feature gate has a fixed value");
+    for (gate, fixed) in Gates::without_effect(values.text("feature-gates")) {
+        tracing::warn!("feature-gate" = gate, always = fixed, "this feature gate has a fixed value");
     }
     for flag in config::without_effect(values) {
         match config::deprecation(flag.name) {

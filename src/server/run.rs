@@ -7,7 +7,7 @@ use super::{
 use crate::{
     config::{self, Settings},
     data_dir::{import, wal_dir},
-    discovery::{self, Found},
+    discovery::{self, DiscoveredCluster},
     go::format_duration,
     process::notify::Notifier,
 };
@@ -42,7 +42,7 @@ use tokio::{task::JoinHandle, time::timeout};
 /// Time for the last answers and for the peers' connections when the member has stopped.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The wait for the data directory after which systemd is told.
-const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_NOTICE: Duration = Duration::from_millis(500);
 
 pub struct Member {
     pub node: Node<Tokio>,
@@ -277,7 +277,7 @@ async fn find_cluster(
     settings: &Settings,
     has_data: bool,
     notifier: &Notifier,
-) -> Result<Option<Found>, String> {
+) -> Result<Option<DiscoveredCluster>, String> {
     if !settings.discovery.is_given() {
         return Ok(None);
     }
@@ -296,7 +296,7 @@ async fn find_cluster(
 /// Locks the data directory. Waits while another process holds it.
 async fn open(folder: &Path, notifier: &Notifier) -> Result<DataDir, String> {
     let mut opened = pin!(DataDir::open_when_free(folder));
-    let soon = timeout(LOCK_PATIENCE, &mut opened).await;
+    let soon = timeout(LOCK_NOTICE, &mut opened).await;
     let disk = match soon {
         Ok(disk) => disk,
         Err(_) => {

@@ -5,7 +5,7 @@ use detcd::{
     config::{FLAGS, Settings, Values},
     process::notify::Notifier,
     server::{
-        listen::{Listeners, Place},
+        listen::{BoundSocket, Listeners},
         run::{self, Member},
     },
 };
@@ -42,7 +42,7 @@ struct Site {
 }
 
 fn sites(count: usize, folder: &Path) -> Vec<Site> {
-    let bind = || Place::from(TcpListener::bind("127.0.0.1:0").unwrap());
+    let bind = || BoundSocket::from(TcpListener::bind("127.0.0.1:0").unwrap());
     let listeners: Vec<Listeners> = (0..count)
         .map(|_| Listeners {
             peer: vec![bind()],
@@ -51,7 +51,7 @@ fn sites(count: usize, folder: &Path) -> Vec<Site> {
             ..Listeners::default()
         })
         .collect();
-    let url = |place: &Place| format!("http://{}", place.socket.local_addr().unwrap());
+    let url = |place: &BoundSocket| format!("http://{}", place.socket.local_addr().unwrap());
     let cluster: Vec<String> = listeners
         .iter()
         .enumerate()
@@ -107,7 +107,7 @@ async fn page(site: &Site, method: &str, path: &str) -> (String, String) {
     page_of(&site.listeners.client[0], method, path).await
 }
 
-async fn page_of(place: &Place, method: &str, path: &str) -> (String, String) {
+async fn page_of(place: &BoundSocket, method: &str, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(place.socket.local_addr().unwrap()).await.unwrap();
     let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();

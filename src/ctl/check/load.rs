@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{LocalSet, spawn_local};
 
-use super::PATIENCE;
+use super::STEP_TIMEOUT;
 use crate::cli::{Exit, write_err};
 use crate::client::{Client, Settings, Timeout};
 use crate::process::raise_open_files_limit;
@@ -89,7 +89,7 @@ async fn write(load: Load, mut client: Client, numbers: Numbers, report: Shared)
         let next = numbers.lock().await.recv().await;
         let Some(number) = next else { return };
         let request = load.request(number);
-        client.set_timeout(PATIENCE);
+        client.set_timeout(STEP_TIMEOUT);
         let begin = Instant::now();
         let answer = client.put(request).await;
         let mut report = report.borrow_mut();

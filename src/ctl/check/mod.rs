@@ -75,7 +75,7 @@ impl CheckArgs {
 }
 
 /// Timeout of a write, and of each step after the writes. Slow answers are part of the result.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The steps before and after the writes.
 struct Cluster<'a> {
@@ -102,7 +102,7 @@ impl<'a> Cluster<'a> {
     /// Deletes the check's keys. Returns the revision.
     async fn delete_keys(&mut self) -> Result<i64, CallError> {
         let KeySpan { key, end } = self.args.span();
-        self.client.set_timeout(PATIENCE);
+        self.client.set_timeout(STEP_TIMEOUT);
         let answer =
             self.client.delete_range(DeleteRangeRequest { key, range_end: end, prev_kv: false }).await?;
         Ok(answer.header.map_or(0, |header| header.revision))
@@ -114,7 +114,7 @@ impl<'a> Cluster<'a> {
             return Ok(());
         }
         write_out(format!("Compacting with revision {revision}\n").as_bytes())?;
-        self.client.set_timeout(PATIENCE);
+        self.client.set_timeout(STEP_TIMEOUT);
         self.client.compact(CompactionRequest { revision, physical: true }).await?;
         write_out(format!("Compacted with revision {revision}\n").as_bytes())
     }
@@ -128,7 +128,7 @@ impl<'a> Cluster<'a> {
             let quoted = go::quote(endpoint.as_bytes());
             write_out(format!("Defragmenting {quoted}\n").as_bytes())?;
             let mut client = endpoint::open(self.settings, endpoint).await?;
-            client.set_timeout(PATIENCE);
+            client.set_timeout(STEP_TIMEOUT);
             client.defragment().await?;
             write_out(format!("Defragmented {quoted}\n").as_bytes())?;
         }

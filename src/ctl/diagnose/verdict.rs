@@ -173,7 +173,7 @@ fn disk(member: &Member, found: &mut Findings) {
 }
 
 /// A member that began with an empty data directory and another `--initial-cluster`.
-fn stray(facts: &Facts, member: &Member, cluster: &str, found: &mut Findings) {
+fn other_cluster(facts: &Facts, member: &Member, cluster: &str, found: &mut Findings) {
     let name = member.label();
     let mut ours = facts.members.iter().filter(|member| member.own_status().is_some());
     let (Some(healthy), false) = (ours.next(), member.peer_urls.is_empty()) else {
@@ -293,7 +293,7 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
         return;
     }
     if let Some(cluster) = &member.other_cluster {
-        return stray(facts, member, cluster, found);
+        return other_cluster(facts, member, cluster, found);
     }
     if let Some(error) = &member.error {
         // A member that has not started has no endpoint.

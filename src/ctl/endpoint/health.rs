@@ -26,7 +26,7 @@ pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>)
         })
         .await?;
     printer.print(Reply::Health(&list))?;
-    if list.iter().all(Health::is_well) { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
+    if list.iter().all(Health::is_healthy) { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
 }
 
 async fn check(settings: &Settings, endpoint: String) -> Health {

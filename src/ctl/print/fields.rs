@@ -190,7 +190,7 @@ impl Page {
 
     fn health(&mut self, health: &Health) {
         self.quoted("Endpoint", health.endpoint.as_bytes());
-        self.field("Health", health.is_well());
+        self.field("Health", health.is_healthy());
         self.field("Took", health.took.map(go::format_duration).unwrap_or_default());
         self.field("Error", &health.error);
         self.out.push('\n');

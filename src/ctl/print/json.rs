@@ -201,7 +201,7 @@ fn member(o: &mut Object<'_>, member: &pb::Member, hex: bool) {
 
 fn health(o: &mut Object<'_>, health: &Health) {
     o.always_text("endpoint", &health.endpoint);
-    o.always("health", health.is_well());
+    o.always("health", health.is_healthy());
     o.always_text("took", &health.took.map(go::format_duration).unwrap_or_default());
     o.text("error", &health.error);
 }

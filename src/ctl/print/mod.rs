@@ -108,7 +108,7 @@ pub struct Health {
 }
 
 impl Health {
-    pub fn is_well(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.error.is_empty()
     }
 }

@@ -31,7 +31,7 @@ pub fn members(response: &pb::MemberListResponse) -> Rows {
 pub fn health(list: &[Health]) -> Rows {
     let row = |health: &Health| {
         let took = health.took.map(go::format_duration).unwrap_or_default();
-        vec![health.endpoint.clone(), health.is_well().to_string(), took, health.error.clone()]
+        vec![health.endpoint.clone(), health.is_healthy().to_string(), took, health.error.clone()]
     };
     Rows { header: &["endpoint", "health", "took", "error"], cells: list.iter().map(row).collect() }
 }

@@ -158,7 +158,7 @@ impl Page {
     fn health(&mut self, list: &[super::Health]) {
         for health in list {
             let endpoint = &health.endpoint;
-            if health.is_well() {
+            if health.is_healthy() {
                 let took = health.took.map(go::format_duration).unwrap_or_default();
                 self.line(format_args!(
                     "{endpoint} is healthy: successfully committed proposal: took = {took}"

@@ -13,25 +13,25 @@ pub fn parse(line: &[u8]) -> Result<Compare, Exit> {
         return Err(Exit::invalid_input(format!("malformed comparison: {text}")));
     };
     let target = String::from_utf8_lossy(&line[..paren]);
-    let parts = Parts::scan(&line[paren + 1..]);
-    if !parts.is_whole {
+    let operands = Operands::scan(&line[paren + 1..]);
+    if !operands.is_whole {
         let quoted = |bytes: &[u8]| go::quote(bytes);
         return Err(Exit::invalid_input(format!(
             "malformed comparison: {text}; got {target}({}) {} {}",
-            quoted(&parts.key),
-            parts.op,
-            quoted(&parts.value)
+            quoted(&operands.key),
+            operands.op,
+            quoted(&operands.value)
         )));
     }
     let number = |base| {
-        go::parse_int(&String::from_utf8_lossy(&parts.value), base)
+        go::parse_int(&String::from_utf8_lossy(&operands.value), base)
             .map_err(|_| Exit::invalid_input(format!("invalid txn compare request: {text}")))
     };
     let (target, union) = match target.as_ref() {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number(10)?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number(10)?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number(10)?)),
-        "val" | "value" => (CompareTarget::Value, TargetUnion::Value(parts.value.clone().into())),
+        "val" | "value" => (CompareTarget::Value, TargetUnion::Value(operands.value.clone().into())),
         // etcdctl 3.7 crashes here. Lease IDs are printed in hexadecimal.
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
         _ => {
@@ -39,7 +39,7 @@ pub fn parse(line: &[u8]) -> Result<Compare, Exit> {
             return Err(Exit::invalid_input(why));
         }
     };
-    let result = match parts.op.as_str() {
+    let result = match operands.op.as_str() {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
@@ -49,7 +49,7 @@ pub fn parse(line: &[u8]) -> Result<Compare, Exit> {
     Ok(Compare {
         result: result.into(),
         target: target.into(),
-        key: parts.key.into(),
+        key: operands.key.into(),
         range_end: Default::default(),
         target_union: Some(union),
     })
@@ -57,18 +57,18 @@ pub fn parse(line: &[u8]) -> Result<Compare, Exit> {
 
 /// The part after the opening parenthesis, as far as it is valid.
 #[derive(Default)]
-struct Parts {
+struct Operands {
     key: Vec<u8>,
     op: String,
     value: Vec<u8>,
     is_whole: bool,
 }
 
-impl Parts {
-    fn scan(text: &[u8]) -> Parts {
-        let mut parts = Parts::default();
-        parts.is_whole = parts.fill(text).is_some();
-        parts
+impl Operands {
+    fn scan(text: &[u8]) -> Operands {
+        let mut operands = Operands::default();
+        operands.is_whole = operands.fill(text).is_some();
+        operands
     }
 
     fn fill(&mut self, text: &[u8]) -> Option<()> {

@@ -12,12 +12,12 @@ use std::{
 pub const LOG: &str = "member/wal";
 
 /// A folder of a member, without symbolic links in its path.
-pub struct Found {
+pub struct ResolvedFolder {
     pub folder: PathBuf,
-    pub place: Place,
+    pub place: Location,
 }
 
-pub enum Place {
+pub enum Location {
     Inside,
     Outside,
     Other(Other),
@@ -26,22 +26,22 @@ pub enum Place {
 /// Follows `member/wal` or `member/snap`. `None` if it leads nowhere.
 ///
 /// In a copy of a data directory, an absolute link leads into the original; then the copy has the folder at the same place.
-pub fn follow(data_dir: &Path, name: &str) -> Result<Option<Found>, String> {
+pub fn follow(data_dir: &Path, name: &str) -> Result<Option<ResolvedFolder>, String> {
     let Some(folder) = canonical(&data_dir.join(name))? else { return Ok(None) };
     let place = place(data_dir, name, &folder);
-    if let Place::Other(Other { inner: Some(inner), .. }) = &place
+    if let Location::Other(Other { inner: Some(inner), .. }) = &place
         && let Some(copy) = canonical(&data_dir.join(inner))?
         && inside(data_dir, &copy).is_some()
     {
-        return Ok(Some(Found { folder: copy, place: Place::Inside }));
+        return Ok(Some(ResolvedFolder { folder: copy, place: Location::Inside }));
     }
-    Ok(Some(Found { folder, place }))
+    Ok(Some(ResolvedFolder { folder, place }))
 }
 
 /// Finds the owner of a folder, whose path has no symbolic links.
-pub fn place(data_dir: &Path, name: &str, folder: &Path) -> Place {
+pub fn place(data_dir: &Path, name: &str, folder: &Path) -> Location {
     if inside(data_dir, folder).is_some() {
-        return Place::Inside;
+        return Location::Inside;
     }
     // Only a data directory with another half of its own is another one.
     let other_half = if name == LOG { snap::FOLDER } else { LOG };
@@ -52,9 +52,9 @@ pub fn place(data_dir: &Path, name: &str, folder: &Path) -> Place {
     };
     if let Some(user) = folder.ancestors().skip(1).find(is_user) {
         let inner = folder.strip_prefix(user).ok().map(Path::to_path_buf);
-        return Place::Other(Other { data_dir: Some(user.to_path_buf()), inner });
+        return Location::Other(Other { data_dir: Some(user.to_path_buf()), inner });
     }
-    owner::other(data_dir, folder).map_or(Place::Outside, Place::Other)
+    owner::other(data_dir, folder).map_or(Location::Outside, Location::Other)
 }
 
 /// Lets a link lead to a folder, by a relative path if both are in the data directory: that survives copies and moves.

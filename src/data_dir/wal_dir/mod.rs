@@ -14,7 +14,7 @@ use detcd_core::{
     wal::SegmentName,
 };
 use detcd_runtime_tokio::disk::make_folder;
-use links::{Found, LOG, Place, canonical, follow, place};
+use links::{LOG, Location, ResolvedFolder, canonical, follow, place};
 use owner::{Other, is_same};
 use std::{
     fs, io,
@@ -47,13 +47,13 @@ enum Choice {
 /// can remove the signs of that.
 pub fn check(data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
     choose(data_dir, given, false)?;
-    Ok(matches!(follow(data_dir, LOG)?, Some(Found { place: Place::Other(_), .. })))
+    Ok(matches!(follow(data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
 }
 
 /// Fails if `member/snap` leads to the checkpoints of another data directory.
 pub fn check_snaps(data_dir: &Path) -> Result<(), String> {
     match follow(data_dir, snap::FOLDER)? {
-        Some(Found { folder, place: Place::Other(other) }) => {
+        Some(ResolvedFolder { folder, place: Location::Other(other) }) => {
             Err(of_copy(data_dir, snap::FOLDER, &folder, &other))
         }
         _ => Ok(()),
@@ -93,7 +93,9 @@ pub fn dedicate(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<
 /// Names this data directory as the owner of its folders that lie outside. A copy of it cannot use them then.
 pub fn claim(data_dir: &Path) -> Result<(), String> {
     for name in [LOG, snap::FOLDER] {
-        let Some(Found { folder, place: Place::Outside }) = follow(data_dir, name)? else { continue };
+        let Some(ResolvedFolder { folder, place: Location::Outside }) = follow(data_dir, name)? else {
+            continue;
+        };
         if let Err(error) = owner::claim(data_dir, &folder) {
             // A member with a full disk starts anyway.
             tracing::warn!(error, "a copy of this data directory would use the same log");
@@ -104,7 +106,7 @@ pub fn claim(data_dir: &Path) -> Result<(), String> {
 
 /// The folder that `member/wal` or `member/snap` leads to. In a copy of a data directory it is not that of the original.
 pub fn own_folder(data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
-    let found = follow(data_dir, name)?.filter(|found| !matches!(found.place, Place::Other(_)));
+    let found = follow(data_dir, name)?.filter(|found| !matches!(found.place, Location::Other(_)));
     Ok(found.map(|found| found.folder))
 }
 
@@ -117,14 +119,14 @@ pub fn link_restored(data_dir: &Path, log: &Path) -> Result<(), String> {
     }
     let log = fs::canonicalize(log).map_err(|error| describe("open", log, &error))?;
     point(data_dir, &link, &log)?;
-    if let Place::Inside = place(data_dir, LOG, &log) { Ok(()) } else { owner::offer(&log) }
+    if let Location::Inside = place(data_dir, LOG, &log) { Ok(()) } else { owner::offer(&log) }
 }
 
 /// The log of a stopped member, for tools that only read it.
 pub fn log_of(data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
     match follow(data_dir, LOG) {
         Ok(Some(found)) => {
-            if let Place::Other(other) = found.place {
+            if let Location::Other(other) = found.place {
                 warn(format!("{} is the log of {}", found.folder.display(), name_of(&other)));
             }
             found.folder
@@ -137,8 +139,8 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
     check_snaps(data_dir)?;
     let link = data_dir.join(LOG);
     let (own, others) = match follow(data_dir, LOG)? {
-        Some(Found { folder, place: Place::Other(other) }) => (None, Some((folder, other))),
-        Some(Found { place: Place::Outside, .. }) if is_copy => (None, None),
+        Some(ResolvedFolder { folder, place: Location::Other(other) }) => (None, Some((folder, other))),
+        Some(ResolvedFolder { place: Location::Outside, .. }) if is_copy => (None, None),
         found => (found.map(|found| found.folder), None),
     };
     let refuse = |others: Option<(PathBuf, Other)>| match others {
@@ -169,7 +171,7 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
             return keep(own);
         }
         let is_log = has_log(&dedicated)? || dedicated.join(NEW).exists();
-        if is_log && let Place::Other(other) = place(data_dir, LOG, &dedicated) {
+        if is_log && let Location::Other(other) = place(data_dir, LOG, &dedicated) {
             return Err(match own.filter(|_| is_used) {
                 Some(own) => format!(
                     "--wal-dir {} is the log of {}, and that of {} is in {own}: start with `--wal-dir {own}`",

@@ -54,7 +54,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The reason why a watch ends.
-enum End {
+enum WatchEnd {
     /// The group is no more.
     Over,
     Broken(Status),
@@ -123,18 +123,18 @@ impl Hub {
             };
             let end = match self.keyspace.watch(&target.caller, create).await {
                 Ok((requests, stream)) => self.read(&target, &shared, number, &requests, stream).await,
-                Err(why) => End::Broken(why),
+                Err(why) => WatchEnd::Broken(why),
             };
             let why = match end {
-                End::Over => break,
-                End::Broken(why) => why,
-                End::Canceled(response) if response.compact_revision > 0 => {
+                WatchEnd::Over => break,
+                WatchEnd::Broken(why) => why,
+                WatchEnd::Canceled(response) if response.compact_revision > 0 => {
                     // Watchers that start later continue with a new watch.
                     lock(&shared).compacted(number, &response);
                     continue;
                 }
                 // The caller's token may have expired. Clients get a new one when their stream breaks.
-                End::Canceled(response) => {
+                WatchEnd::Canceled(response) => {
                     lock(&shared).failed(number, &Status::unavailable(response.cancel_reason));
                     break;
                 }
@@ -167,7 +167,7 @@ impl Hub {
         number: u64,
         requests: &UnboundedSender<WatchRequest>,
         mut stream: Streaming<WatchResponse>,
-    ) -> End {
+    ) -> WatchEnd {
         let mut is_behind = true;
         loop {
             let mut message = pin!(stream.message());
@@ -182,12 +182,12 @@ impl Hub {
             };
             let mut response = match message {
                 Ok(Some(response)) => response,
-                Ok(None) => return End::Broken(Status::unavailable("the watch has ended")),
-                Err(why) => return End::Broken(why),
+                Ok(None) => return WatchEnd::Broken(Status::unavailable("the watch has ended")),
+                Err(why) => return WatchEnd::Broken(why),
             };
             let header = response.header.unwrap_or_default();
             let delivered = if response.canceled {
-                return End::Canceled(response);
+                return WatchEnd::Canceled(response);
             } else if response.created {
                 lock(shared).opened(number, requests, header.revision)
             } else if response.events.is_empty() {
@@ -197,7 +197,7 @@ impl Hub {
                 self.deliver(target, shared, number, &response).await
             };
             if let Delivered::Over = delivered {
-                return End::Over;
+                return WatchEnd::Over;
             }
         }
     }

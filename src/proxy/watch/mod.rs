@@ -135,7 +135,7 @@ impl Session {
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
         let (key, range_end) = (watch::key_of(&request), request.range_end.clone());
         let target = Target { caller: self.caller.clone(), key, range_end };
-        match self.look(&target).await {
+        match self.check_access(&target).await {
             Ok(header) => self.header = header,
             Err(why) if !is_local(&why) && is_refusal(why.code()) && request.start_revision >= 0 => {
                 let (code, text) = (code_name(why.code()), why.message());
@@ -181,7 +181,7 @@ impl Session {
 
     /// Checks the caller's permission, and finds the revision that counts as now: at least that of every earlier answer of
     /// the proxy, though another member may have given it.
-    async fn look(&self, target: &Target) -> Result<ResponseHeader, Status> {
+    async fn check_access(&self, target: &Target) -> Result<ResponseHeader, Status> {
         let seen = self.hub.keyspace.seen();
         let range = RangeRequest {
             key: target.key.clone(),
