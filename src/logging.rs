@@ -153,7 +153,7 @@ fn output(name: &str, rotation: Option<Rotation>) -> io::Result<Output> {
 #[derive(Clone, Copy)]
 enum Format {
     Json,
-    /// Fields in JSON behind columns of text.
+    /// Columns of text, followed by the fields in JSON.
     Console,
 }
 
@@ -217,14 +217,14 @@ fn json_line([level, time, caller, message]: [&str; 4], fields: &[(impl AsRef<st
     line + "}\n"
 }
 
-/// A line for people, which tools compare nevertheless: there is a space behind each colon and comma.
+/// Formats a line of `--log-format=console`. Tools compare these lines, so a space follows each colon and comma, as in etcd.
 pub fn console_line(
     [level, time, caller, message]: [&str; 4],
     fields: &[(impl AsRef<str>, Value)],
 ) -> String {
     let mut line = format!("{time}\t{level}\t{caller}\t");
     for letter in message.chars() {
-        // A message never begins a line that looks like another one.
+        // Escape control characters, so that a message cannot forge another log line.
         if letter.is_control() { line.extend(letter.escape_default()) } else { line.push(letter) }
     }
     if !fields.is_empty() {
@@ -246,7 +246,7 @@ pub fn console_line(
 struct Fields {
     message: String,
     fatal: bool,
-    /// In their order.
+    /// The other fields, in the order of the event.
     rest: Vec<(Cow<'static, str>, Value)>,
 }
 

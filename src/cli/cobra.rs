@@ -95,7 +95,7 @@ pub fn error_text(program: &str, error: &clap::Error) -> String {
                 Some(ContextValue::Strings(names)) => &names[..],
                 _ => &[],
             };
-            // Aliases of one letter are like any word.
+            // Aliases of one letter resemble every word, so they are not suggested.
             let names: Vec<&str> = names.iter().map(String::as_str).filter(|name| name.len() > 1).collect();
             let hint = if names.is_empty() {
                 String::new()

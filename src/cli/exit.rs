@@ -50,17 +50,17 @@ impl Exit {
         Exit::with(Exit::BAD_ARGS, text)
     }
 
-    /// Returns the exit code of a child process.
+    /// Passes on the exit code of a child process.
     pub fn like(code: u8, text: impl std::fmt::Display) -> Exit {
         Exit::with(code, text)
     }
 
-    /// Prints the line as it is.
+    /// An error whose line is printed as it is, without `Error: `.
     pub fn logged(line: &str) -> Exit {
         Exit { code: Exit::ERROR, message: Some(line.to_owned()) }
     }
 
-    /// etcdctl ends with a Go panic here, which scripts see as code 2.
+    /// An error at which etcdctl ends with a Go panic, which scripts see as code 2.
     pub fn panic(text: impl std::fmt::Display) -> Exit {
         Exit { code: 2, message: Some(format!("panic: {text}")) }
     }

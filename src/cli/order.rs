@@ -54,7 +54,7 @@ struct Switches<'a> {
 }
 
 impl Switches<'_> {
-    /// The place of the first word that is neither a flag nor its value.
+    /// The index of the first word that is neither a flag nor its value.
     fn first_word(&self, args: &[OsString]) -> Option<usize> {
         let mut at = 0;
         while let Some(word) = args.get(at).filter(|word| *word != "--") {

@@ -21,7 +21,7 @@ impl Exit {
     }
 }
 
-/// Flushes standard output, for readers of a watch in a pipe.
+/// Writes to standard output and flushes it, so that the reader of a pipe sees watch events at once.
 pub fn write_out(bytes: &[u8]) -> Result<(), Exit> {
     let mut out = std::io::stdout().lock();
     if let Err(error) = out.write_all(bytes).and_then(|()| out.flush()) {
@@ -31,7 +31,7 @@ pub fn write_out(bytes: &[u8]) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Ignores errors, since there is no place to report them.
+/// Writes to standard error. Ignores errors, since there is no place to report them.
 pub fn write_err(bytes: &[u8]) {
     if let Err(error) = std::io::stderr().write_all(bytes) {
         end_if_unread(&error);

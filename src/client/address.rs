@@ -12,7 +12,7 @@ use crate::cli::Exit;
 /// A valid endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// As given, with the scheme in lower case.
+    /// The endpoint as given, with the scheme in lower case.
     text: String,
     transport: Transport,
     /// Whether the scheme requires TLS or excludes it. `None` leaves it to the flags.

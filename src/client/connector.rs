@@ -32,7 +32,7 @@ use super::dial::reason;
 /// Maximum wait for the server's first frame, as in grpc-go. A slow member is still better than none.
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(20);
 
-/// Gets the reason if the first frame cannot be read. Dropped with the connection, or if it does not speak HTTP/2.
+/// Reports the first frame, or why it cannot be read. Dropped with the connection, or if the server does not speak HTTP/2.
 type FirstFrameSender = oneshot::Sender<Result<(), String>>;
 
 /// Connects to one endpoint.
@@ -43,7 +43,7 @@ pub struct Connector {
     socket: Option<PathBuf>,
     tcp: HttpConnector,
     proxy: Option<&'static Proxy>,
-    /// Told of the first frame of the next connection.
+    /// The next connection takes this sender to report its first frame.
     first_frame: Arc<Mutex<Option<FirstFrameSender>>>,
 }
 
@@ -125,7 +125,7 @@ pub struct NotifyingStream {
     sender: Option<FirstFrameSender>,
 }
 
-/// Where a frame has its type, behind its length.
+/// The offset of the type in an HTTP/2 frame.
 const FRAME_TYPE: usize = 3;
 const SETTINGS: u8 = 4;
 
@@ -193,7 +193,7 @@ impl AsyncWrite for NotifyingStream {
     }
 }
 
-/// In Go's words.
+/// A failed TLS handshake, with the text of Go's client.
 #[derive(Debug)]
 struct HandshakeError(String);
 

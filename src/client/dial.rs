@@ -19,7 +19,7 @@ use crate::cli::{Exit, error_line};
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// etcd's servers permit one ping per five seconds, and grpc-go never pings more often than this.
+/// Minimum interval of pings, as in grpc-go. etcd's servers permit one ping per five seconds.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum timeout for an attempt with TLS, which takes several round trips.
@@ -38,14 +38,14 @@ struct Target {
     endpoint: Endpoint,
     connector: Connector,
     connected: Option<Channel>,
-    /// Before the next attempt.
+    /// The pause before the next attempt.
     pause: Duration,
-    /// Of the last attempt.
+    /// The error of the last failed attempt.
     error: Option<String>,
 }
 
 impl Dialer {
-    /// Needs a tokio runtime.
+    /// Starts to dial all endpoints. Needs a tokio runtime.
     pub fn start(addresses: &[Address], settings: &Settings) -> Result<Dialer, Exit> {
         let choice = Address::choose_tls(addresses, settings.tls.is_some());
         let tls = match &settings.tls {
@@ -127,7 +127,7 @@ impl Dialer {
             if error.contains("preface") && !connector.is_secure() {
                 error += &format!(" (does {address} need https://?)");
             }
-            // A member has a log, a command has none.
+            // A member has a logger; etcdctl has none and prints the line itself.
             if tracing::dispatcher::has_been_set() {
                 tracing::warn!(endpoint = %address, error, "no connection");
                 continue;

@@ -103,12 +103,12 @@ impl CallError {
         CallError::Status { code: status.code(), message: status.message().to_owned() }
     }
 
-    /// The server ended a stream without an error.
+    /// The error for a stream that the server ended without a status of failure.
     pub fn stream_over() -> CallError {
         CallError::Status { code: Code::Unknown, message: "EOF".to_owned() }
     }
 
-    /// Lengths in bytes.
+    /// The error for a request of `length` bytes that exceeds the client's limit.
     pub fn too_large(length: usize, limit: usize) -> CallError {
         let message = format!("trying to send message larger than max ({length} vs. {limit})");
         CallError::Status { code: Code::ResourceExhausted, message }

@@ -10,7 +10,7 @@ use detcd_runtime_tokio::generated::v3electionpb::election_client::ElectionClien
 use detcd_runtime_tokio::generated::v3lockpb::lock_client::LockClient;
 use tonic::transport::Channel;
 
-/// `response_limit`: maximum size of a response in bytes. Requests are checked before they are sent.
+/// Makes the gRPC clients of one connection. `response_limit`: the maximum size of a response in bytes.
 pub struct Link {
     channel: Channel,
     response_limit: usize,

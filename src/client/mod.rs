@@ -1,5 +1,5 @@
-//! The API client of etcdctl. Follows etcd's Go client: calls wait for a connection until their deadline, reads are retried
-//! on another member, writes are not, and an expired token is renewed ([`retry`]).
+//! The API client of etcdctl and discovery. As in etcd's Go client, calls wait for a connection until their deadline,
+//! reads are retried on another member, writes are not, and an expired token is renewed ([`retry`]).
 //!
 //! There is no pool and no cache: a command makes a call or two and exits.
 
@@ -40,7 +40,7 @@ use self::link::Link;
 use self::retry::{PAUSE, Repeat, Retry, repeat};
 use crate::cli::Exit;
 
-/// Sent with every call.
+/// The value of the metadata `client-api-version`.
 const API_VERSION: &str = "3.7";
 
 /// The timeout of a command.
@@ -48,7 +48,6 @@ const API_VERSION: &str = "3.7";
 pub enum Timeout {
     /// `--command-timeout`, counted from now.
     Command,
-    /// No timeout.
     None,
 }
 
@@ -91,7 +90,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Gives the following calls this time together, from now on.
+    /// Sets one deadline for all following calls, `timeout` from now.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.deadline = Some(Instant::now() + timeout);
     }
@@ -137,7 +136,7 @@ impl Client {
         self.link_until(self.deadline, avoid).await
     }
 
-    /// Reports failed connections at the deadline. Without one, it reports them once and waits on.
+    /// Waits for a connection, and reports failed attempts at the deadline. Without one, it reports them once and waits on.
     async fn link_until(
         &mut self,
         deadline: Option<Instant>,

@@ -36,7 +36,7 @@ impl KeySpan {
         KeySpan { key, end: end.unwrap_or_default() }
     }
 
-    /// The empty prefix means all keys.
+    /// All keys with this prefix; the empty prefix means all keys.
     pub fn prefix(prefix: Bytes) -> KeySpan {
         if prefix.is_empty() {
             return KeySpan::from_key(prefix);

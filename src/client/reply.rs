@@ -16,7 +16,7 @@ pub struct WatchReply {
 }
 
 impl WatchReply {
-    /// A progress notification.
+    /// Whether this is a progress notification.
     pub fn is_progress(&self) -> bool {
         self.events.is_empty() && !self.canceled && self.compact_revision == 0 && self.header.revision != 0
     }

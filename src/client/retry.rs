@@ -14,7 +14,7 @@ pub const PAUSE: Duration = Duration::from_millis(25);
 /// How a call can be repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// Repeating it changes nothing.
+    /// A call whose repetition changes nothing.
     Read,
     /// A write is repeated only if the server has not executed it: the first attempt may have been applied.
     Write,
@@ -40,7 +40,7 @@ pub enum Repeat {
     Same,
     /// Authenticates the user again, if there is one.
     Authenticated,
-    /// On another connection if there is one.
+    /// Uses another connection if there is one.
     Elsewhere,
 }
 
@@ -55,11 +55,11 @@ enum Failure {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum When {
     Always,
-    /// Not for writes.
+    /// The call is not a write.
     Reads,
     /// A user and a password are given.
     Password,
-    /// The token, if any, is not the user's own. A client certificate needs none, and is told of old revisions, too.
+    /// `--auth-jwt-token` is not given. Includes users of client certificates, who also get errors of old auth revisions.
     NoGivenToken,
     SeveralEndpoints,
 }
@@ -79,9 +79,9 @@ const RULES: [(Failure, When, Repeat); 9] = [
     (Failure::Text("there is no connection available"), When::Always, Repeat::Elsewhere),
 ];
 
-/// `None`: the error ends the command. `endpoints`: their number.
+/// Decides how to repeat a failed call; `None` if the error ends the command. `endpoints`: the number of endpoints.
 pub fn repeat(retry: Retry, error: &CallError, identity: &Identity, endpoints: usize) -> Option<Repeat> {
-    // The command's own deadline.
+    // `DeadlineExceeded` is the command's own deadline, so no time is left.
     if retry == Retry::Never || matches!(error, CallError::DeadlineExceeded) {
         return None;
     }

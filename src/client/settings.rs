@@ -28,7 +28,7 @@ impl Identity {
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// As given; outputs show them unchanged.
+    /// The endpoints as given; outputs show them unchanged.
     pub endpoints: Vec<String>,
     pub dial_timeout: Duration,
     pub command_timeout: Duration,

@@ -2,7 +2,7 @@
 //!
 //! A task owns the stream. On a new stream, possibly to another member, it recreates every watcher after the last revision
 //! delivered, so that events are neither lost nor repeated. Create requests are sent one at a time: the server answers them in
-//! command, which assigns the responses to watchers.
+//! order, which assigns the responses to watchers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Watches {
         Watches { commands, updates }
     }
 
-    /// Creates a watcher. Watchers are numbered from 0 in the command of these calls.
+    /// Creates a watcher. Watchers are numbered from 0 in the order of these calls.
     pub fn watch(&self, request: pb::WatchCreateRequest) {
         // Fails only if the session has ended, which every watcher was told.
         self.commands.send(Command::Watch(request)).ok();
@@ -182,7 +182,7 @@ impl Session {
         }
     }
 
-    /// Records an command; the caller sends it.
+    /// Notes a command, so that a new stream can repeat it. The caller sends it.
     fn record(&mut self, command: Command) {
         match command {
             Command::Watch(request) => {
@@ -237,7 +237,7 @@ impl Session {
         }
         self.by_id.insert(response.watch_id, number);
         let watcher = &mut self.watchers[number];
-        // Fixes the meaning of "now" for later streams.
+        // A watcher that starts "now" must resume from this revision on later streams.
         if !watcher.was_created && watcher.request.start_revision == 0 {
             watcher.request.start_revision = response.header.as_ref().map_or(0, |header| header.revision);
         }

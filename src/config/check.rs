@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, ffi::OsString, io::Write as _, process::ExitCod
 /// Flags that are no settings of a member.
 const ACTIONS: [&str; 3] = ["check-config", "config-file", "version"];
 
-/// The output can end up in a log.
+/// Flags whose values are hidden, because the output can end up in a log.
 const SECRETS: [&str; 2] = ["discovery-password", "discovery-user"];
 
 pub fn run(command: Values) -> ExitCode {
@@ -39,7 +39,7 @@ pub fn run(command: Values) -> ExitCode {
 struct Report {
     /// A line for each setting.
     settings: String,
-    /// Given settings without effect.
+    /// A line for each given setting that has no effect.
     remarks: Vec<String>,
 }
 
@@ -87,7 +87,7 @@ fn checked(values: &Values) -> Result<Settings, String> {
     // Later starts find the identity in the data directory; it does not matter here.
     settings.core_config((!is_first_start).then_some((MemberId(1), ClusterId(1))))?;
     settings.authentication()?;
-    // Opening generates missing certificates.
+    // With these flags, opening the certificates would write new ones.
     if !values.switch("auto-tls") && !values.switch("peer-auto-tls") {
         Certificates::open(&settings)?;
     }

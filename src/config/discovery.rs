@@ -5,7 +5,7 @@ use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Discovery {
-    /// Of the discovery service; empty if none is used.
+    /// The endpoints of the discovery service; empty if none is used.
     pub endpoints: Vec<String>,
     /// Names the new cluster in the service.
     pub token: String,
@@ -13,7 +13,7 @@ pub struct Discovery {
     pub request_timeout: Duration,
     pub keepalive_time: Duration,
     pub keepalive_timeout: Duration,
-    /// For endpoints without a scheme.
+    /// Whether endpoints without a scheme are dialled without TLS.
     pub insecure_transport: bool,
     pub files: ClientFiles,
     pub user: String,
@@ -66,7 +66,7 @@ impl Discovery {
         Ok(discovery)
     }
 
-    /// Whether a new cluster gets its members in this way.
+    /// Whether a new cluster finds its members by DNS or by the discovery service.
     pub fn is_given(&self) -> bool {
         !self.endpoints.is_empty() || !self.srv_domain.is_empty() || !self.srv_name.is_empty()
     }

@@ -2,7 +2,7 @@
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::{collections::BTreeMap, fmt, rc::Rc};
 
-/// The configuration has four levels. Unlimited ones could overflow the stack.
+/// Maximum nesting, so that a file cannot overflow the stack. The configuration has four levels.
 const DEPTH_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ fn decode(bytes: &[u8]) -> Result<String, Problem> {
         line: line(&before),
         why: "a character is not valid UTF-8; save the file in this encoding".to_string(),
     })?;
-    // The parser would take it for the end of the file.
+    // The parser would take a zero byte for the end of the file.
     if let Some((before, _)) = text.split_once('\0') {
         return Err(Problem {
             line: line(before),
@@ -79,7 +79,7 @@ fn decode(bytes: &[u8]) -> Result<String, Problem> {
     Ok(text.strip_prefix('\u{feff}').map(str::to_string).unwrap_or(text))
 }
 
-/// Fails with the text before the first invalid character.
+/// Decodes UTF-16. The error is the text before the first invalid character.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::new();

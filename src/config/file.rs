@@ -71,7 +71,7 @@ const LISTS: [&str; 2] = ["initial-cluster", "log-outputs"];
 pub struct File {
     path: PathBuf,
     pub values: Values,
-    /// By flag.
+    /// The line in which each flag is set.
     lines: BTreeMap<&'static str, usize>,
     /// Keys that set nothing, in the order of their lines.
     pub ignored: Vec<String>,
@@ -105,7 +105,7 @@ impl File {
             return Err(problems);
         }
         if !lines.contains_key("advertise-client-urls") {
-            // Only on the command line, its default needs the default of `--listen-client-urls`.
+            // In a file, unlike on the command line, `listen-client-urls` may be set without this flag.
             args.push("--advertise-client-urls=".to_string());
         }
         let values = Values::parse(FLAGS, &args).expect("each value was checked");
@@ -158,7 +158,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// `above`: the sections around the entries, each with a dot.
+    /// Reads one section. `above`: the names of the enclosing sections, each followed by a dot.
     fn read(&mut self, above: &str, entries: &[Entry]) {
         let mut entries: Vec<&Entry> = entries.iter().collect();
         // Go ignores case, and reads in this order: of `Name` and `name`, the second counts.
@@ -239,7 +239,7 @@ fn duration(text: &str) -> String {
     if parse_int(&text, 10).is_ok() { text + "ns" } else { text }
 }
 
-/// Templates write large numbers as `8.589934592e+09`.
+/// Turns a float such as `8.589934592e+09` into an integer: templates write large numbers that way.
 fn whole(text: &str) -> String {
     let is_float = text.contains(['.', 'e', 'E']) && text.starts_with(|first: char| first.is_ascii_digit());
     let number = text.parse::<f64>().ok().filter(|number| is_float && number.fract() == 0.0);
@@ -250,7 +250,7 @@ fn is_section(path: &str) -> bool {
     NESTED.iter().any(|(nested, _)| nested.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// `path`: a key after its sections, in lower case.
+/// The flag that a key sets. `path`: the key after its sections, in lower case.
 fn flag_of(path: &str) -> Option<&'static str> {
     if path.contains('.') {
         return NESTED.iter().find(|(nested, _)| *nested == path).map(|(_, flag)| *flag);

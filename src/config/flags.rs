@@ -29,7 +29,7 @@ pub enum Kind {
     Text,
     Switch,
     Unsigned,
-    /// Of 32 bits.
+    /// An unsigned number of 32 bits.
     Small,
     Signed,
     Duration,
@@ -172,7 +172,7 @@ impl Values {
         trouble.map_or(Ok(seen), Err)
     }
 
-    /// Flags given that etcd ignores as well.
+    /// The given flags of older versions, which etcd ignores as well.
     pub fn ignored(&self) -> impl Iterator<Item = &'static str> {
         let ignored = self.table.iter().filter(|flag| matches!(flag.kind, Kind::Ignored));
         ignored.map(|flag| flag.name).filter(|name| self.given.contains_key(name))
@@ -219,7 +219,7 @@ impl Values {
         words.into_iter().collect()
     }
 
-    /// Sorted and without duplicates, as in etcd.
+    /// The URLs of a flag, sorted and without duplicates, as in etcd.
     pub fn urls(&self, name: &str) -> Vec<String> {
         let given = Some(self.text(name)).filter(|given| !given.is_empty());
         let urls = given.unwrap_or_else(|| self.default(name));

@@ -21,7 +21,7 @@ const GATES: [(&str, Option<bool>); 9] = [
     ("TxnModeWriteWithSharedBuffer", Some(true)),
 ];
 
-/// Each sets all gates of its stage that are not set by name. Both checks are in stage alpha.
+/// Gates that set all others of their stage, unless these are set by name. Both corruption checks are alpha.
 const ALL: [&str; 2] = ["AllAlpha", "AllBeta"];
 
 impl Gates {
@@ -46,7 +46,7 @@ impl Gates {
     }
 }
 
-/// The last value of a repeated name counts.
+/// Parses the pairs. The last value of a repeated name counts.
 fn read(text: &str) -> Result<BTreeMap<&str, bool>, String> {
     let mut given = BTreeMap::new();
     for word in text.split(',').filter(|word| !word.trim().is_empty()) {

@@ -46,7 +46,7 @@ impl Settings {
         Ok(Some((me, remote.cluster)))
     }
 
-    /// The cluster counts on this member's votes and entries, and its data directory has neither.
+    /// The error for a member that the cluster knows, but whose data directory has lost its votes and entries.
     fn already_bootstrapped(&self, lost: &Member, remote: &Remote) -> String {
         let others = remote.members.iter().filter(|member| member.id != lost.id);
         let endpoints: Vec<&str> =
@@ -112,7 +112,7 @@ fn reject_old_members(others: usize, versions: &[(MemberId, Versions)]) -> Resul
     Ok(())
 }
 
-/// At least one member knows the cluster version, and this server supports every version reported.
+/// Whether at least one member knows the cluster version, and this server supports every version reported.
 fn are_compatible<'a>(versions: impl Iterator<Item = &'a str>) -> bool {
     let known: Vec<Version> = versions.filter_map(Version::parse).collect();
     let step = |version: &Version| (version.major, version.minor);

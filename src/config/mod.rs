@@ -259,15 +259,15 @@ pub struct Settings {
     pub raft_read_timeout: Duration,
     pub raft_write_timeout: Duration,
     pub reuse_port: bool,
-    /// 0 means the default, for the next field too.
+    /// 0 means the default, here and in `snapshot_catchup_entries`.
     pub snapshot_count: u64,
     pub snapshot_catchup_entries: u64,
     pub quota_backend_bytes: i64,
-    /// Only for the log: no file has free space.
+    /// Only logged: checkpoints have no free space to defragment.
     pub defrag_threshold_megabytes: u64,
     pub auto_disarm: bool,
     pub auto_compaction_mode: String,
-    /// Unparsed.
+    /// The flag's text, which `core_config` parses.
     pub auto_compaction_retention: String,
     /// 0 or less means the default.
     pub compaction_batch_limit: i64,
@@ -290,7 +290,7 @@ pub struct Settings {
     pub tls: Tls,
     pub extensive_metrics: bool,
     pub auth_token: String,
-    /// In seconds.
+    /// The lifetime of an unused simple token, in seconds.
     pub auth_token_ttl: u64,
     pub bcrypt_cost: u64,
     /// 0 disables the check.
@@ -306,9 +306,9 @@ pub struct Settings {
     pub unsafe_no_fsync: bool,
 }
 
-/// etcd's limit.
+/// etcd's limit for `--election-timeout`.
 const ELECTION_MS_MAX: u64 = 50_000;
-/// etcd's default.
+/// etcd's default for `--warning-unary-request-duration`.
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
 
 impl Settings {
@@ -535,7 +535,7 @@ fn snapshot_catchup_entries(values: &Values) -> Result<u64, String> {
     }
 }
 
-/// As in etcd, at least the default: peers send something three times in that time.
+/// Raises a timeout to the default, as etcd does: peers send a heartbeat three times within the default.
 fn peer_timeout(values: &Values, name: &str) -> Duration {
     let given = values.duration(name);
     if given < net::TIMEOUT {
@@ -544,7 +544,7 @@ fn peer_timeout(values: &Values, name: &str) -> Duration {
     given.max(net::TIMEOUT)
 }
 
-/// `None` for zero.
+/// Converts a duration; zero becomes `None`.
 fn span(duration: Duration) -> Option<Span> {
     (!duration.is_zero()).then(|| Span(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
 }

@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// How a member shows what it does.
+/// The settings of profiles, traces, the audit log and the recorder.
 #[derive(Clone, Debug)]
 pub struct Observation {
     pub enable_pprof: bool,
@@ -31,7 +31,7 @@ pub struct Observation {
 #[derive(Clone, Debug)]
 pub struct Tracing {
     pub collector: Collector,
-    /// Of a million traces that begin here.
+    /// How many of a million traces that begin at this member are sampled.
     pub sampled: u32,
 }
 

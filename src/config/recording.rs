@@ -1,4 +1,4 @@
-//! Settings of the flight recorder.
+//! The flags of the recorder, `--record*`.
 use super::Values;
 use detcd_runtime_tokio::recorder::{Recorder, Settings};
 use std::path::PathBuf;

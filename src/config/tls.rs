@@ -7,7 +7,7 @@ use detcd_runtime_tokio::{
 };
 use std::{path::Path, sync::Arc};
 
-/// The flags of both sides.
+/// The TLS flags for clients and for peers.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub client: tls::Settings,
@@ -142,7 +142,7 @@ fn generated(
     })
 }
 
-/// The settings in etcd's form.
+/// Formats the settings as etcd does for the log field `tls-info`.
 pub fn info(settings: &tls::Settings) -> String {
     let tls::Settings { cert_file, key_file, client_cert_file, client_key_file, .. } = settings;
     let tls::Settings { trusted_ca_file, client_cert_auth, crl_file, .. } = settings;

@@ -11,7 +11,7 @@ const WITHOUT_EFFECT: [&str; 7] = [
     "v2-deprecation",
 ];
 
-/// The warning that tools know a flag by.
+/// etcd's warning for a deprecated flag. Tools look for these texts.
 pub fn deprecation(flag: &str) -> Option<&'static str> {
     match flag {
         "max-snapshots" => Some("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),

@@ -31,7 +31,7 @@ pub struct CompletionArgs {
 }
 
 impl CompletionArgs {
-    /// `program`: without the parsing rules of cobra.
+    /// Prints the script. `program`: the definition of the commands, without the parsing rules of cobra.
     pub fn run(&self, program: clap::Command) -> Result<(), Exit> {
         write_out(&self.script(program)?)
     }

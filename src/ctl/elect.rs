@@ -15,7 +15,7 @@ use super::session::Session;
 use crate::cli::Exit;
 use crate::client::{CallError, Client, Timeout};
 
-/// In seconds, as in etcdctl.
+/// The TTL of the session's lease in seconds, as in etcdctl.
 const TTL: i64 = 60;
 
 /// Observes and participates in leader election

@@ -274,7 +274,7 @@ impl GlobalArgs {
 struct Domain {
     name: String,
     service_name: String,
-    /// Otherwise, only endpoints with TLS count.
+    /// Whether endpoints without TLS are used.
     accepts_insecure: bool,
 }
 
@@ -302,7 +302,7 @@ fn split_endpoints(given: &[String]) -> Vec<String> {
     parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// Reads a missing password from the terminal.
+/// The identity that the flags give. Reads a missing password from the terminal.
 pub fn identity(
     user: Option<String>,
     password: Option<String>,

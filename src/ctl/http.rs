@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use crate::client::{Address, Settings};
 
-/// Longer answers are cut off.
+/// Maximum size of a response in bytes; the rest is cut off.
 const SIZE_MAX: u64 = 32 << 20;
 
 /// A connection without TLS yet.
 pub struct Connection {
     stream: Stream,
-    /// Passes plain requests on, and so needs the whole URL.
+    /// The HTTP proxy that passes plain requests on. It needs the whole URL in the request.
     relay: Option<&'static Proxy>,
 }
 

@@ -36,7 +36,7 @@ pub fn scan() -> std::io::Result<String> {
     Ok(read_line()?.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
-/// Reads byte by byte, to leave the next line for the next prompt.
+/// Reads a line byte by byte, to leave the next line for the next prompt.
 fn read_line() -> std::io::Result<String> {
     let mut line = Vec::new();
     let mut input = std::io::stdin().lock();
@@ -55,7 +55,7 @@ struct EchoOff(Option<Termios>);
 
 impl EchoOff {
     fn begin() -> EchoOff {
-        // Standard input is not a terminal.
+        // Fails if standard input is not a terminal.
         let Ok(before) = tcgetattr(std::io::stdin()) else { return EchoOff(None) };
         let mut silent = before.clone();
         silent.local_modes -= LocalModes::ECHO;

@@ -17,7 +17,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// `ttl`: seconds. `refused`: turns a failed grant into the command's error.
+    /// Grants a lease of `ttl` seconds and starts to renew it. `refused` turns a failed grant into the command's error.
     pub async fn open(
         settings: &Settings,
         ttl: i64,
@@ -29,7 +29,7 @@ impl Session {
         let lease = client.lease_grant(ttl).await.map_err(refused)?.id;
         let (renewer, dial_timeout) = (Client::open(settings, Timeout::None).await?, settings.dial_timeout);
         let renewing = tokio::spawn(async move {
-            // After any end the lease may expire.
+            // However the renewal ends, `hold` treats the lease as lost.
             lease::keep(renewer, lease, dial_timeout, |_| Ok(())).await.ok();
         });
         Ok(Session { client, lease, renewing, interrupt, terminate })

@@ -100,7 +100,7 @@ async fn save(client: &mut Client, path: &Path) -> Result<String, Exit> {
     }
 }
 
-/// Returns the server's version, if the server sent it.
+/// Writes the snapshot to the file. Returns the server's version, if the server sent it.
 async fn fill(client: &mut Client, mut file: File) -> Result<String, Exit> {
     let mut stream: SnapshotStream = client.snapshot().await.map_err(Exit::interrupted)?;
     let mut version = String::new();

@@ -55,7 +55,7 @@ pub struct SpaceArgs {
     words: Vec<OsString>,
 }
 
-/// Keys per read: the first, and at most.
+/// The number of keys in the first page, and the maximum for later ones.
 const PAGE_KEYS: i64 = 100;
 const PAGE_KEYS_MAX: i64 = 10_000;
 /// Intended size of a page in bytes.
@@ -104,7 +104,7 @@ pub struct Largest {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Prefix {
-    /// With Go's escapes for unprintable characters.
+    /// The prefix, with Go's escapes for unprintable characters.
     pub prefix: String,
     #[serde(flatten)]
     pub usage: Usage,
@@ -128,7 +128,7 @@ pub async fn largest(
     (Largest { total: tally.total(), by_bytes, by_versions: list(|usage| usage.versions) }, is_complete)
 }
 
-/// A part of the usage, to sort by.
+/// Selects the field of [`Usage`] to sort by.
 type Measure = fn(&Usage) -> u64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -91,7 +91,7 @@ impl WatchArgs {
         Err(Exit::interrupted("watch is canceled by the server"))
     }
 
-    /// Like etcdctl, ignores further arguments.
+    /// Builds the request. Like etcdctl, it ignores the range end if further arguments follow.
     fn request(&self, words: &[OsString]) -> Result<WatchCreateRequest, String> {
         let mut words = words.iter().map(|word| Bytes::from(word.clone().into_vec()));
         let Some(key) = words.next() else { return Err("bad number of arguments".to_owned()) };

@@ -1,4 +1,4 @@
-//! Reads checkpoints and writes files atomically, for the offline tool and the import.
+//! Reads checkpoints and logs, and writes files atomically, for the offline tool and the import.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -147,12 +147,12 @@ fn write_pages(file: &mut File, mut image: Image, mut observe: impl FnMut(&[u8])
     Ok(())
 }
 
-/// The error for a file that must not be written again.
+/// The error for a file that must not be rewritten, because its unknown data would be lost.
 pub fn unknown_data(path: &Path) -> String {
     format!("{} has data in it that this tool does not know", path.display())
 }
 
-/// Replaces a backend file. `storage_version`: of the new file.
+/// Replaces a backend file by one with this state and storage version.
 pub fn write_backend(path: &Path, loaded: Loaded, storage_version: Option<&str>) -> Result<(), String> {
     let mut planning = Planning::new(loaded.view, &loaded.log_position).with_storage_version(storage_version);
     while planning.step(usize::MAX) {}

@@ -19,13 +19,13 @@ use detcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 use std::time::Duration;
 
 const ROOT: &str = "/_etcd/registry";
-/// The pause between attempts stops growing after so many.
+/// How often the pause between attempts doubles.
 const DOUBLINGS_MAX: u32 = 8;
 
 /// The members of the new cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// As `--initial-cluster` takes them.
+    /// The members in the format of `--initial-cluster`.
     pub members: String,
     /// This member was registered before, and may have been a member already.
     pub was_registered: bool,
@@ -64,7 +64,7 @@ struct Registry {
     settings: Settings,
     client: Client,
     request_timeout: Duration,
-    /// The key of the new cluster.
+    /// The prefix of the new cluster's keys.
     folder: String,
     /// Failed attempts since the last success.
     failures: u32,
@@ -78,7 +78,7 @@ struct Entry {
 
 struct Listing {
     size: usize,
-    /// By age.
+    /// The entries, the oldest first.
     members: Vec<Entry>,
     revision: i64,
 }
@@ -91,7 +91,7 @@ impl Registry {
         Ok(Registry { settings, client, request_timeout: discovery.request_timeout, folder, failures: 0 })
     }
 
-    /// Tries until the service answers. An error means that the size is missing or wrong.
+    /// Reads size and members, and retries until the service answers. Fails if the size is missing or invalid.
     async fn read(&mut self) -> Result<Listing, String> {
         loop {
             match self.try_to_read().await {

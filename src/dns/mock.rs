@@ -18,7 +18,7 @@ use std::{
 /// Priority, host and port.
 pub type Host<'a> = (u16, &'a str, u16);
 
-/// Serves until the process ends.
+/// A name server that runs until the process ends.
 pub struct NameServer {
     pub address: SocketAddr,
     over_udp: Arc<AtomicUsize>,
@@ -33,7 +33,7 @@ impl NameServer {
             hosts.iter().map(|(priority, host, port)| (*priority, host.to_string(), *port)).collect()
         };
         let zone: Zone = zone.iter().map(|(name, hosts)| (name.to_string(), owned(hosts))).collect();
-        // Both need the same port.
+        // UDP and TCP need the same port.
         let (udp, tcp) = loop {
             let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()) {
@@ -65,7 +65,7 @@ impl NameServer {
         NameServer { address, over_udp }
     }
 
-    /// Asks this server alone.
+    /// A resolver that asks only this server.
     pub fn resolver(&self) -> Resolver {
         Resolver::new(ResolvConf { servers: vec![self.address], ..ResolvConf::parse("", "") })
     }

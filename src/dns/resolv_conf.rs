@@ -14,15 +14,15 @@ pub struct ResolvConf {
     pub servers: Vec<SocketAddr>,
     /// Domains to which a short name may belong.
     pub search: Vec<String>,
-    /// Names with as many dots are looked up as they are before the search list is used.
+    /// A name with at least this many dots is looked up as it is before the search list is used.
     pub dots: usize,
-    /// For one query to one server.
+    /// The timeout of one query to one server.
     pub timeout: Duration,
-    /// Rounds over the servers.
+    /// The number of rounds over the servers.
     pub attempts: usize,
-    /// Each lookup begins with another server.
+    /// Whether each lookup begins with another server.
     pub rotates: bool,
-    /// Never uses UDP.
+    /// Whether queries use only TCP.
     pub is_over_tcp: bool,
 }
 
@@ -94,7 +94,7 @@ fn number(text: &str) -> usize {
     }
 }
 
-/// An IPv6 address can have a zone: the name or number of an interface.
+/// Parses a name server's address. An IPv6 address can have a zone: the name or number of an interface.
 fn server(text: &str) -> Option<SocketAddr> {
     match text.split_once('%') {
         None => Some(SocketAddr::new(text.parse().ok()?, PORT)),

@@ -29,7 +29,7 @@ pub struct Record {
 
 pub struct Resolver {
     conf: ResolvConf,
-    /// The number of lookups.
+    /// The number of lookups so far, which picks the first server if the servers rotate.
     turn: AtomicUsize,
 }
 
@@ -39,7 +39,7 @@ enum Answer {
     /// The server only names others, which it does not ask.
     Referral,
     Failed,
-    /// The rest needs TCP.
+    /// The answer is too long for UDP.
     Truncated,
 }
 
@@ -76,7 +76,7 @@ impl Resolver {
         names
     }
 
-    /// An error comes with the server that caused it.
+    /// Asks one server after the other. An error comes with the server that caused it.
     fn ask_servers(&self, name: &Name<'_>) -> Result<Vec<Record>, (SocketAddr, String)> {
         let ResolvConf { servers, attempts, rotates, .. } = &self.conf;
         let first = if *rotates { self.turn.fetch_add(1, Ordering::Relaxed) % servers.len() } else { 0 };
@@ -98,7 +98,7 @@ impl Resolver {
     }
 
     fn ask(&self, server: SocketAddr, name: &Name<'_>) -> io::Result<Answer> {
-        // Random, so that other hosts cannot forge an answer.
+        // The ID is random, so that other hosts cannot forge an answer.
         let id = RandomState::new().hash_one(server) as u16;
         let mut query = Packet::new_query(id);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -141,7 +141,7 @@ impl Resolver {
         }
     }
 
-    /// Queries and answers follow their length in two bytes.
+    /// Over TCP, each message is preceded by its length in two bytes.
     fn ask_over_tcp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Answer> {
         let mut stream = TcpStream::connect_timeout(&server, self.conf.timeout)?;
         stream.set_read_timeout(Some(self.conf.timeout))?;
@@ -158,7 +158,7 @@ impl Resolver {
     }
 }
 
-/// `None` unless the message answers this query.
+/// Parses a message; `None` unless it answers this query.
 fn answer_to<'a>(query: &[u8], message: &'a [u8]) -> Option<Packet<'a>> {
     let (query, reply) = (Packet::parse(query).ok()?, Packet::parse(message).ok()?);
     let (asked, answered) = (query.questions.first()?, reply.questions.first()?);
@@ -182,7 +182,7 @@ fn read(reply: &Packet<'_>) -> Answer {
     }
 }
 
-/// `None` for other data, and for a service that the domain does not offer.
+/// Converts an SRV record; `None` for other data, and for a service that the domain does not offer.
 fn record(data: &RData<'_>) -> Option<Record> {
     let RData::SRV(srv) = data else { return None };
     let host = srv.target.to_string();

@@ -1,7 +1,7 @@
 //! Parses integers and booleans as Go's strconv does, with its error texts.
 
-/// Base 10 or 16 permits no prefix. Base 0 takes it from the prefixes `0x`, `0o`, `0b` and `0`, and permits `_` between
-/// digits.
+/// Parses an integer. Base 10 or 16 permits no prefix. Base 0 means the base of the prefix `0x`, `0o`, `0b` or `0`, and
+/// permits `_` between digits.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, String> {
     let refuse =
         |why: &str| Err(format!("strconv.ParseInt: parsing {}: {why}", super::quote(text.as_bytes())));

@@ -22,7 +22,7 @@ pub struct Rotation {
     /// 0 keeps all files, here and in the next field.
     days_max: u64,
     files_max: usize,
-    /// In names; else UTC.
+    /// Whether the names of old files have the local time instead of UTC.
     is_local_time: bool,
     is_compressed: bool,
 }
@@ -90,7 +90,7 @@ impl RotatedFile {
         self.file = open(&self.path, mode & 0o777)?;
         self.bytes = 0;
         let (path, rotation, cleaning) = (self.path.clone(), self.rotation, self.cleaning.clone());
-        // Compression takes seconds.
+        // Compression takes seconds, and must not block the logging thread.
         thread::Builder::new().name("log-rotation".to_string()).spawn(move || {
             let _guard = cleaning.lock().unwrap_or_else(PoisonError::into_inner);
             if let Err(error) = clean(&path, rotation, shown) {

@@ -29,19 +29,19 @@ use tokio::{
 
 /// Time for systemd to take one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which a start is watched.
+/// Interval at which the progress of a start is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Gives the start this much more time, in microseconds.
+/// Asks systemd for another minute to start.
 const EXTEND: &str = "EXTEND_TIMEOUT_USEC=60000000";
-/// CPU time per interval from which on the process works; an idle one uses a tenth of it.
+/// The CPU time per interval above which the process counts as working. An idle one uses a tenth of it.
 const WORK_NANOS: u128 = 1_000_000;
 const SERVING: &str = "READY=1\nSTATUS=Serving clients";
 
-/// Does nothing in a process that systemd did not start as `Type=notify`.
+/// Sends notifications to systemd. Does nothing in a process that was not started as `Type=notify`.
 #[derive(Debug, Default)]
 pub struct Notifier {
     socket: Socket,
-    /// The time after which systemd ends a service without a sign of life.
+    /// The time after which systemd ends a service that sends no watchdog ping.
     watchdog: Option<Duration>,
     is_ready: AtomicBool,
 }
@@ -91,7 +91,7 @@ impl Notifier {
         tasks
     }
 
-    /// Reports what the member waits for, then that it serves clients, then signs of life.
+    /// Reports what the member waits for, then that it serves clients, and then sends watchdog pings.
     pub async fn follow(self: Arc<Self>, node: Node<Tokio>) {
         self.follow_start(&node).await;
         self.ready().await;

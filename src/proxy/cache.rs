@@ -25,7 +25,7 @@ const WRITES_MAX: usize = 64;
 /// A write of longer keys is remembered as one of all keys.
 const WRITTEN_BYTES_MAX: usize = 4096;
 
-/// Users do not share responses: each has permissions of its own.
+/// The caller and the encoded request. Callers share no responses, because their permissions differ.
 type Key = (Caller, Bytes);
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ pub enum Lookup {
     Nothing,
 }
 
-/// Linearizable responses serve serializable reads too.
+/// The key of a request. It ignores `serializable`, so that linearizable responses serve serializable reads too.
 fn key(caller: &Caller, request: &RangeRequest) -> Key {
     (caller.clone(), RangeRequest { serializable: true, ..request.clone() }.encode_to_vec().into())
 }
@@ -121,7 +121,7 @@ impl Cache {
         }
     }
 
-    /// `revision`: that of the write; `None` if it is not known whether it happened.
+    /// Removes the responses that a write changes. `revision`: that of the write; `None` if its outcome is unknown.
     pub fn written(&mut self, range: KeyRange, revision: Option<i64>) {
         let (by_use, bytes) = (&mut self.by_use, &mut self.bytes);
         self.entries.retain(|_, entry| {

@@ -23,7 +23,7 @@ pub struct DiscoveryArgs {
 }
 
 impl DiscoveryArgs {
-    /// `ca_file`: the authorities of the discovered endpoints, or empty.
+    /// Finds the endpoints. `ca_file`: the authorities of the discovered endpoints, or empty.
     pub async fn endpoints(&self, ca_file: &str) -> Result<Vec<String>, String> {
         let given = || {
             let words = self.endpoints.iter().map(|endpoint| endpoint.trim());

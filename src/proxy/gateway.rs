@@ -26,7 +26,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The value of `--retry-delay 0`.
+/// The delay that `--retry-delay 0` stands for.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// Maximum time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -128,7 +128,7 @@ struct Remote {
 struct Gateway {
     remotes: Vec<Remote>,
     turn: AtomicUsize,
-    /// Between attempts to reach an endpoint that does not accept connections.
+    /// The pause between attempts to reach an endpoint that does not accept connections.
     retry_delay: Duration,
 }
 
@@ -188,7 +188,7 @@ impl Gateway {
         }
     }
 
-    /// Tries endpoints that were left out again.
+    /// Probes the deactivated endpoints periodically, and activates those that accept connections.
     async fn watch_lost(self: Arc<Self>) {
         loop {
             sleep(self.retry_delay).await;

@@ -181,7 +181,7 @@ impl StartArgs {
         first.block_on(self.serve(listener, metrics_listener, tls, reactors))
     }
 
-    /// Errors have etcd's texts.
+    /// Checks the flags, and returns the TLS versions. Errors have etcd's texts.
     fn check(&self) -> Result<Versions, String> {
         if !self.resolver_prefix.is_empty() && self.resolver_ttl < 1 {
             return Err(format!("invalid resolver-ttl {}", self.resolver_ttl));
@@ -290,7 +290,7 @@ impl StartArgs {
         })
     }
 
-    /// A value of zero means grpc-go's default.
+    /// The limits of client connections. A value of zero means grpc-go's default.
     fn limits(&self) -> Limits {
         let usual = Limits::default();
         let given = |time: Duration, usual| if time.is_zero() { usual } else { time };

@@ -15,7 +15,7 @@ use detcd_runtime_tokio::{grpc, http::ProxyMetrics};
 use std::sync::{Arc, Mutex};
 use tonic::{Request, Response, Status};
 
-/// Number of ranges from which on a write empties the cache: to look for each of them would take too long.
+/// A write with more ranges empties the whole cache, because looking for each would take too long.
 const RANGES_MAX: usize = 64;
 
 pub struct Kv {
@@ -131,11 +131,11 @@ impl Kv {
     }
 }
 
-/// A write on its way. Even if it fails or is given up, it can have happened.
+/// A write in flight. Dropping it invalidates the cache again: even a failed or abandoned write can have happened.
 pub struct Writing<'a> {
     kv: &'a Kv,
     ranges: Vec<KeyRange>,
-    /// `None` if it is not known.
+    /// The revision of the write; `None` until its response has arrived.
     revision: Option<i64>,
 }
 

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, Streaming, codegen::tokio_stream::Stream};
 
-/// Responses that a client has not read.
+/// Maximum number of responses that a client has not read.
 const UNREAD_MAX: usize = 16;
 
 type Answer = Result<LeaseKeepAliveResponse, Status>;

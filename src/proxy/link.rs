@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pauses between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// grpc-go's minimum.
+/// Minimum interval of pings, as in grpc-go.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Flow control in bytes. A client that reads slowly holds up its own stream, and must not use up the connection's window.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -25,9 +25,9 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The settings of all connections.
 #[derive(Clone, Default)]
 pub struct Dialling {
-    /// For endpoints with TLS.
+    /// The certificates for endpoints with TLS.
     pub tls: Option<ClientTls>,
-    /// Endpoints without a scheme have TLS too.
+    /// Whether endpoints without a scheme use TLS too.
     pub is_tls_usual: bool,
     /// Zero disables pings.
     pub ping_interval: Duration,
@@ -81,7 +81,7 @@ impl std::ops::Deref for KeptLink {
 }
 
 impl KeptLink {
-    /// Needs a tokio runtime.
+    /// Starts a task that keeps the endpoint connected. Needs a tokio runtime.
     pub fn dial(
         address: Address,
         is_secure: bool,

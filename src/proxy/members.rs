@@ -23,9 +23,9 @@ pub struct Members {
     keyspace: Keyspace,
     /// The address under which clients reach this proxy.
     url: String,
-    /// Empty if the proxies do not register.
+    /// The prefix of the registrations; empty if the proxies do not register.
     prefix: String,
-    /// In seconds.
+    /// The TTL of the registration's lease, in seconds.
     ttl: i64,
     /// The lease of the registration, or 0.
     lease: AtomicI64,
@@ -41,7 +41,7 @@ impl Members {
         Members { keyspace, url, prefix, ttl, lease: AtomicI64::new(0) }
     }
 
-    /// Whether the cluster's own list is hidden.
+    /// Whether MemberList returns the proxies instead of the cluster's members.
     pub fn is_advertised(&self) -> bool {
         !self.url.is_empty()
     }
@@ -102,7 +102,7 @@ impl Members {
         Ok(lease)
     }
 
-    /// Returns when the lease has ended, or may have.
+    /// Renews the lease. Returns when it has expired, or may have.
     async fn renew(&self, lease: i64) {
         let caller = Caller::default();
         let span = Duration::from_secs(u64::try_from(self.ttl).unwrap_or(1).max(1));
@@ -127,7 +127,7 @@ impl Members {
         if id != 0 {
             let revoke = Caller::default().request(LeaseRevokeRequest { id });
             let revoked = self.keyspace.upstream.unary::<_, LeaseRevokeResponse>(path::LEASE_REVOKE, revoke);
-            // Otherwise the lease expires.
+            // If the revocation fails, the lease expires.
             timeout(REVOKE_TIMEOUT, revoked).await.ok();
         }
     }

@@ -36,7 +36,7 @@ impl Namespace {
         self.0.is_empty()
     }
 
-    /// The server rejects an empty key, so it stays empty.
+    /// Adds the prefix to a key. An empty key stays empty, so that the server still rejects it.
     fn add(&self, key: &mut Bytes) {
         if !key.is_empty() {
             self.put_before(key);
@@ -47,7 +47,7 @@ impl Namespace {
         *key = [&self.0[..], &key[..]].concat().into();
     }
 
-    /// An open-ended range ends with the namespace.
+    /// Adds the prefix to a range's end. An open-ended range ends with the namespace.
     fn add_to_end(&self, end: &mut Bytes) {
         match &end[..] {
             [] => {}

@@ -60,7 +60,7 @@ impl Pages {
         }
     }
 
-    /// Reads a key. A rejected caller is an answer of a healthy cluster.
+    /// Reads a key. A denied permission counts as healthy: the cluster has answered.
     async fn check_read(&self) -> Result<(), String> {
         let range = RangeRequest { key: Bytes::from_static(KEY), ..RangeRequest::default() };
         let range = self.keyspace.call(path::RANGE, Caller::default().request(range));

@@ -66,7 +66,7 @@ impl Respond for Service {
 impl Service {
     async fn call(&self, request: http::Request<Body>) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        // Ends with the call, also if the client gives it up.
+        // Invalidates the cache now and at the end of the call, also if the client abandons it.
         let _writing = path::changes_keys(&path).then(|| self.kv.writing(vec![KeyRange::all()]));
         match path.as_str() {
             path::RANGE => unary(request, |request| self.kv.range(request)).await,

@@ -53,7 +53,7 @@ pub struct Upstream {
     dialling: Dialling,
     links: RwLock<Arc<[KeptLink]>>,
     changed: Arc<watch::Sender<()>>,
-    /// Round robin.
+    /// Picks the endpoint to try first, for round robin.
     turn: AtomicUsize,
     /// Maximum size of a message to the cluster and from it, in bytes.
     request_bytes_max: usize,
@@ -297,7 +297,7 @@ impl Upstream {
     }
 }
 
-/// Errors are for the operator.
+/// Parses the endpoints. Errors are for the operator.
 fn parse(endpoints: &[String]) -> Result<Vec<Address>, String> {
     endpoints.iter().map(|text| Address::parse(text).map_err(Exit::reason)).collect()
 }

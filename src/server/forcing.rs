@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::{sync::OnceCell, time::sleep};
 
-/// Below the data directory. etcd ignores it there.
+/// The file that notes a forced cluster, relative to the data directory. etcd ignores it.
 const MARK: &str = "member/forced-new-cluster";
 /// Pause before another attempt to write the file.
 const RETRY: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub struct Forcing {
 }
 
 impl Forcing {
-    /// `has_data`: whether the data directory has a member.
+    /// Decides whether this start forces a new cluster. `has_data`: whether the data directory has a member.
     pub fn new(settings: &Settings, has_data: bool) -> Result<Forcing, String> {
         let mark = settings.data_dir.join(MARK);
         let (always, once) = (settings.force_new_cluster, settings.force_new_cluster_once);
@@ -58,7 +58,7 @@ impl Forcing {
         Ok(Forcing { mark, is_due, is_unmarked, marked: OnceCell::new() })
     }
 
-    /// To be called when the new cluster is on the disk, and before clients are served.
+    /// Writes the mark. Call it when the new cluster is on the disk, and before clients are served.
     pub async fn acted(&self) {
         let marking = async || {
             while let Err(error) = write(&self.mark) {

@@ -26,7 +26,7 @@ pub struct BoundSocket {
     pub security: Security,
 }
 
-/// Without TLS.
+/// A socket without TLS.
 impl From<TcpListener> for BoundSocket {
     fn from(socket: TcpListener) -> BoundSocket {
         BoundSocket { socket, security: Security::Plain }

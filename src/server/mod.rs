@@ -197,7 +197,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
                     notifier.reloading(member.reload()).await;
                 }
                 signal = signals.next() => break signal,
-                // This thread has read the data.
+                // Lets this thread, which has read the data directory, return unused memory to the system.
                 () = threads::keep_tidy() => {}
             }
         };

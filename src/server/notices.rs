@@ -4,9 +4,9 @@ use detcd_core::quota;
 use detcd_driver::Node;
 use detcd_runtime_tokio::Tokio;
 
-/// Larger requests block others for too long.
+/// The largest `--max-request-bytes` without a warning: larger requests block others for too long.
 const RECOMMENDED_REQUEST_BYTES: i64 = 10 << 20;
-/// etcd supports no larger files.
+/// The largest quota without a warning: etcd supports no larger files.
 const QUOTA_BYTES_MAX: i64 = 8 << 30;
 const QUOTA: &str = "v3-applier";
 

@@ -91,7 +91,7 @@ pub async fn start(
         let urls = settings.advertise_peer_urls.join(",");
         fault.0.replace("<data-dir>", &folder.display().to_string()).replace("<peer-urls>", &urls)
     };
-    // As in etcd.
+    // etcd has the same timeout for requests to peers.
     let wait_max = Duration::from_secs(1) + Duration::from_millis(settings.election_ms);
     let mut dialer = Dialer {
         tls: peer_tls.cloned(),
@@ -368,7 +368,7 @@ fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
         "discovery-cert" = discovery.files.cert,
         "discovery-key" = discovery.files.key,
         "discovery-cacert" = discovery.files.cacert,
-        // A password can follow.
+        // The flag can have a password after a colon.
         "discovery-user" = discovery.user.split(':').next(),
         "max-learners" = settings.max_learners,
         "enable-v2" = settings.enable_v2,

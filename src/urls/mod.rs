@@ -27,7 +27,7 @@ pub fn parse(text: &str) -> Result<Vec<String>, String> {
     Ok(urls.into_iter().collect())
 }
 
-/// The part between the scheme and the path.
+/// The URL without its scheme.
 pub fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
 }
@@ -43,7 +43,7 @@ pub fn split(authority: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-/// A listen URL needs an IP address, `localhost` or a Unix socket.
+/// Fails unless each URL has an IP address, `localhost` or a Unix socket.
 pub fn require_bindable(urls: &[String]) -> Result<(), String> {
     for url in urls.iter().filter(|url| !is_socket(url)) {
         let (host, _) = split(authority(url)).expect("the URLs were validated");

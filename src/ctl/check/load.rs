@@ -28,7 +28,7 @@ pub struct Load {
 /// The results of all writes.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Of the successful writes.
+    /// The latencies of the successful writes.
     pub latencies: Vec<Duration>,
     /// The number of failed writes by their error.
     pub errors: BTreeMap<String, u64>,
@@ -75,7 +75,7 @@ impl Load {
         Ok(Report { took: begin.elapsed(), ..report.take() })
     }
 
-    /// Keys are spread over the whole range.
+    /// The write with this number. Consecutive numbers give keys that are spread over the whole range.
     fn request(&self, number: u64) -> PutRequest {
         let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let key = format!("{}{:0<width$}", self.prefix, format!("{scattered:016x}"), width = self.key_len);
@@ -117,7 +117,7 @@ impl Report {
         self.latencies.len() as f64 / self.took.as_secs_f64()
     }
 
-    /// In seconds.
+    /// The highest latency, in seconds.
     pub fn slowest(&self) -> f64 {
         self.latencies.iter().max().map_or(0.0, Duration::as_secs_f64)
     }

@@ -57,7 +57,7 @@ struct CheckArgs {
 }
 
 impl CheckArgs {
-    /// `models`: from small to extra large.
+    /// Picks the model that `--load` names. `models`: from small to extra large.
     fn model<T>(&self, models: [T; 4]) -> Result<T, Exit> {
         let [s, m, l, xl] = models;
         match self.load.as_str() {
@@ -85,7 +85,7 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Fails if the prefix has keys, because the check deletes them. `quote`: around the command that helps.
+    /// Fails if the prefix has keys, because the check deletes them. `quote` surrounds the command that the error suggests.
     async fn open(settings: &'a Settings, args: &'a CheckArgs, quote: &str) -> Result<Cluster<'a>, Exit> {
         let mut client = Client::open(settings, Timeout::Command).await?;
         let KeySpan { key, end } = args.span();

@@ -58,7 +58,7 @@ impl PerfArgs {
                 tokio::select! {
                     () = sleep(DURATION) => {}
                     () = feed(numbers, writes_per_second) => {}
-                    // The keys are deleted then as well.
+                    // An interrupted check still deletes its keys.
                     _ = tokio::signal::ctrl_c() => {}
                 }
             })
@@ -92,7 +92,7 @@ async fn feed(numbers: Sender<u64>, per_second: u32) {
     }
 }
 
-/// The writes that are due. The timer's inaccuracy is made up for, a pause is not.
+/// Limits the rate of writes. It catches up after a late timer, but not after a long pause.
 struct Pace {
     per_second: f64,
     due: f64,
@@ -106,7 +106,7 @@ impl Pace {
         Pace { per_second: per_second.into(), due: 1.0, counted_to: Duration::ZERO }
     }
 
-    /// The number of writes to make now. `now`: since the beginning.
+    /// The number of writes to make now. `now`: the time since the check began.
     fn due(&mut self, now: Duration) -> u64 {
         let passed = now.saturating_sub(self.counted_to).as_secs_f64();
         self.counted_to = now;

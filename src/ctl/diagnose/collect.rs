@@ -18,7 +18,7 @@ use crate::client::{Address, CallError, Client, Identity, Settings, Timeout, err
 use crate::ctl::{http, space};
 use crate::go;
 
-/// Reads for a median. A slow member gets fewer.
+/// The number of reads for a median, and the time after which a slow member gets no more.
 const READS: usize = 5;
 const READS_TIME: Duration = Duration::from_millis(500);
 
@@ -34,14 +34,14 @@ const PREFIXES: usize = 15;
 struct Answer {
     member: Member,
     cluster_id: u64,
-    /// Of all members.
+    /// The alarms of the whole cluster, as this endpoint reports them.
     alarms: Vec<Alarm>,
     client: Option<Client>,
-    /// Empty if the endpoint does not give it.
+    /// The member list; empty if the endpoint does not give it.
     list: Vec<pb::Member>,
 }
 
-/// `cluster`: whether to ask the members that `--endpoints` does not name.
+/// Collects the facts. `cluster`: whether to ask the members that `--endpoints` does not name.
 pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Result<Facts, Exit> {
     let nanos = clock::wall_nanos();
     let command = Command {
@@ -90,7 +90,7 @@ pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Res
         .await
 }
 
-/// The cluster of most answers; of two equal ones that with more members. 0 if nothing answers.
+/// The ID of the cluster that most endpoints serve; in a tie, of the one with more members. 0 if none answers.
 fn main_cluster(answers: &[Answer]) -> u64 {
     let size = |id| answers.iter().filter(|answer| answer.cluster_id == id).count();
     let known = answers.iter().rev().filter(|answer| answer.cluster_id != 0);
@@ -148,7 +148,7 @@ fn arrange(mut answers: Vec<Answer>, list: &[pb::Member], cluster: bool) -> Vec<
         let (mut own, others): (Vec<_>, Vec<_>) =
             answers.into_iter().partition(|answer| is_of(&answer.member, listed));
         answers = others;
-        // Of two endpoints of one member, one that answers.
+        // If a member has several endpoints, prefer one that answers.
         own.sort_by_key(|answer| answer.member.status.is_none());
         let mut answer = match own.into_iter().next() {
             Some(answer) => answer,
@@ -179,7 +179,7 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
         Ok(address) => address,
         Err(exit) => return Answer::failed(&endpoint, exit.reason()),
     };
-    // Tells at once why there is no connection; gRPC would try again until the timeout.
+    // A plain connection fails at once with its reason; gRPC would try again until the timeout.
     let stream = match http::connect(settings, &address).await {
         Ok(stream) => stream,
         Err(error) => return Answer::failed(&endpoint, go_text(&error)),
@@ -200,7 +200,7 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
     let (mut client, status) = match asked {
         Ok(asked) => asked,
         Err(error) => {
-            // A failed handshake is named only by the other connection.
+            // Only the request for metrics names a failed TLS handshake.
             let cause = page.err().map(|cause| format!(" ({cause})")).unwrap_or_default();
             let mut answer = Answer::failed(&endpoint, format!("{error}{cause}"));
             answer.member.is_connected = true;
@@ -241,7 +241,7 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
 
 fn of_status(status: pb::StatusResponse) -> (Status, Vec<Alarm>) {
     let header = status.header.unwrap_or_default();
-    // `memberID:1 alarm:NOSPACE `
+    // A status lists alarms among its errors, as `memberID:1 alarm:NOSPACE `.
     let alarm = |text: &String| {
         let (member, alarm) = text.trim().strip_prefix("memberID:")?.split_once(" alarm:")?;
         Some(Alarm { member: hex(member.parse().ok()?), alarm: alarm.to_owned() })
@@ -307,7 +307,7 @@ async fn hashes(settings: &Settings, answers: &mut [Answer]) -> Hashes {
     hashes
 }
 
-/// Reads from a follower if there is one.
+/// Finds the largest prefixes. Reads from a follower if there is one, to spare the leader.
 async fn prefixes(answers: &mut [Answer]) -> Prefixes {
     let is_able = |answer: &&mut Answer| answer.client.is_some() && answer.member.other_cluster.is_none();
     let mut able: Vec<&mut Answer> = answers.iter_mut().filter(is_able).collect();

@@ -10,7 +10,7 @@ use crate::ctl::space::Largest;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Facts {
-    /// RFC 3339.
+    /// The time of the diagnosis, in the format of RFC 3339.
     pub time: String,
     pub command: Command,
     /// Empty if no endpoint gives the member list.
@@ -23,7 +23,7 @@ pub struct Facts {
     pub logs: Vec<Log>,
 }
 
-/// The settings that decide about the result.
+/// The settings of the command that influence the result.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Command {
     pub version: &'static str,
@@ -35,7 +35,7 @@ pub struct Command {
     pub has_variable: bool,
     pub dial_timeout: String,
     pub command_timeout: String,
-    /// Empty without authentication.
+    /// The user's name; empty without authentication.
     pub user: String,
     pub tls: bool,
 }
@@ -43,17 +43,17 @@ pub struct Command {
 /// A member of the cluster, or an endpoint that belongs to none.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Member {
-    /// Empty if the member list does not have it, or if it has not started yet.
+    /// Empty if the member is not in the member list, or has not started yet.
     pub name: String,
-    /// In hexadecimal; empty if unknown.
+    /// The member's ID in hexadecimal; empty if unknown.
     pub id: String,
     pub endpoint: String,
-    /// As in the member list.
+    /// The peer URLs in the member list.
     pub peer_urls: Vec<String>,
-    /// The ID of the cluster that it serves, if that is not the one of the others.
+    /// The ID of the endpoint's cluster, if it differs from that of the other endpoints.
     pub other_cluster: Option<String>,
     pub is_learner: bool,
-    /// Whether it has accepted a connection.
+    /// Whether the endpoint has accepted a connection.
     pub is_connected: bool,
     /// Why there is no status.
     pub error: Option<String>,
@@ -69,7 +69,7 @@ pub struct Member {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Status {
     pub version: String,
-    /// Empty if there is none.
+    /// The leader's ID in hexadecimal; empty if there is no leader.
     pub leader: String,
     pub term: u64,
     pub committed_index: u64,
@@ -77,7 +77,7 @@ pub struct Status {
     pub revision: i64,
     pub db_bytes: i64,
     pub db_bytes_in_use: i64,
-    /// 0 if unknown.
+    /// 0 if the member does not report its quota.
     pub quota_bytes: i64,
     pub errors: Vec<String>,
 }
@@ -89,7 +89,7 @@ pub struct Read {
     pub error: Option<String>,
 }
 
-/// Counted since the start of the process.
+/// A member's metrics. Counters begin at the start of its process.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Metrics {
     pub running_seconds: Option<u64>,
@@ -127,7 +127,7 @@ pub struct Alarm {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Hashes {
     pub revision: i64,
-    /// By the members' IDs.
+    /// The hash of each member, by its ID.
     pub by_member: BTreeMap<String, Hash>,
     /// Why not all members were compared.
     pub error: Option<String>,
@@ -182,7 +182,7 @@ pub fn milliseconds(seconds: f64) -> f64 {
 }
 
 impl Member {
-    /// Its name, or another way to tell it from the others.
+    /// The member's name, or else its endpoint or its ID.
     pub fn label(&self) -> &str {
         [&self.name, &self.endpoint, &self.id]
             .into_iter()
@@ -195,7 +195,7 @@ impl Member {
         self.other_cluster.is_none() && self.status.as_ref().is_some_and(leads)
     }
 
-    /// Its answer, if it serves the cluster that was asked about.
+    /// The member's status, unless it serves another cluster.
     pub fn own_status(&self) -> Option<&Status> {
         self.status.as_ref().filter(|_| self.other_cluster.is_none())
     }

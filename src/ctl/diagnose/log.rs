@@ -10,14 +10,14 @@ use super::facts::{Log, Message};
 
 /// Bytes at the end of the file that are read.
 const END: u64 = 8 << 20;
-/// Lines, and letters of each, that are kept as they are.
+/// The number of last lines that the report shows, and the maximum length of each.
 const TAIL: usize = 40;
 const LINE_MAX: usize = 1000;
 
 /// The levels that count, the most severe first.
 const LEVELS: [&str; 5] = ["fatal", "panic", "dpanic", "error", "warn"];
 
-/// `with_fields`: whether to keep more than the messages, which can contain keys.
+/// Summarizes the end of a log file. `with_fields`: whether to keep fields and whole lines, which can contain keys.
 pub fn read(path: &str, with_fields: bool) -> io::Result<Log> {
     let mut file = File::open(path)?;
     let length = file.seek(SeekFrom::End(0))?;

@@ -28,7 +28,7 @@ impl<'a> Page<'a> {
         http_date(dates.next()?.1.trim())
     }
 
-    /// `now`: seconds since 1970 by the member's clock.
+    /// Extracts the metrics of the report. `now`: seconds since 1970 by the member's clock.
     pub fn metrics(&self, now: i64) -> Metrics {
         let value = |name| self.samples(name).next().map(|(_, value)| value as u64);
         let is_linked = |(labels, value): (&str, f64)| label(labels, "Remote").filter(|_| value > 0.0);
@@ -67,7 +67,7 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// `None` if nothing was measured.
+    /// The median and the 99th percentile of a histogram; `None` if it is empty.
     fn quantiles(&self, name: &str) -> Option<Quantiles> {
         let bucket = |(labels, count): (&str, f64)| Some((label(labels, "le")?.parse().ok()?, count));
         let buckets: Vec<(f64, f64)> = self.samples(name).filter_map(bucket).collect();

@@ -114,12 +114,12 @@ impl DiagnoseArgs {
     }
 }
 
-/// An existing report stays until there is a new one.
+/// Opens the file without truncating it: an existing report stays until there is a new one.
 fn open(path: &str) -> std::io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)
 }
 
-/// Leaves pipes and terminals alone, which have no length.
+/// Truncates a regular file. Pipes and terminals have no length.
 fn empty(file: &File) -> std::io::Result<()> {
     if file.metadata()?.is_file() { file.set_len(0) } else { Ok(()) }
 }

@@ -58,7 +58,7 @@ impl Page {
                 '>' => self.0.push_str("&gt;"),
                 '"' => self.0.push_str("&quot;"),
                 '\'' => self.0.push_str("&#39;"),
-                // Left out: these would reorder the text around them.
+                // Bidirectional control characters would reorder the text around them.
                 '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => self.0.push('\u{fffd}'),
                 other => self.0.push(other),
             }
@@ -107,7 +107,7 @@ fn verdict(page: &mut Page, report: &Report) {
     match report.findings.first() {
         None => page.text(capital(&summary(&report.facts))).markup(".</p>"),
         Some(first) => {
-            // A name stays as it is.
+            // A member's name is not capitalized.
             let is_name = report.facts.members.iter().any(|member| first.text.starts_with(member.label()));
             let text = if is_name { first.text.clone() } else { capital(&first.text) };
             page.text(text).markup(".</p>").command(first)
@@ -116,7 +116,7 @@ fn verdict(page: &mut Page, report: &Report) {
     page.markup("<small>etcd, ").text(time(&report.facts.time)).markup("</small></header>\n");
 }
 
-/// `2006-01-02 15:04:05 UTC`.
+/// Formats a time as `2006-01-02 15:04:05 UTC`.
 fn time(rfc3339: &str) -> String {
     format!("{} UTC", rfc3339.split('.').next().unwrap_or_default().replace('T', " "))
 }

@@ -42,14 +42,14 @@ pub const FSYNC_MAX: f64 = 10.0;
 pub const COMMIT_MAX: f64 = 25.0;
 const MEASURED_MIN: u64 = 1000;
 
-/// Clocks are read from answers, in whole seconds.
+/// The largest difference of clocks without a warning. HTTP dates have only whole seconds.
 const CLOCK_SECONDS_MAX: i64 = 2;
 const DAY: u64 = 86_400;
 const EXPIRY_DAYS_MIN: u64 = 14;
 /// etcd rejects requests if this many entries are not applied yet.
 const BEHIND_MAX: u64 = 5000;
 const FULL_PERCENT: i64 = 80;
-/// Errors that another user, or a new token, does not get.
+/// Errors of authentication and authorization, which say nothing about the cluster's health.
 const REFUSED: [&str; 5] = [
     ClientError::UserEmpty.text(),
     ClientError::InvalidAuthToken.text(),
@@ -57,7 +57,7 @@ const REFUSED: [&str; 5] = [
     ClientError::NoPasswordUser.text(),
     ClientError::PermissionDenied.text(),
 ];
-/// For the unit of Debian's package and the one in docs/examples.
+/// The command that forces a new cluster, with the systemd unit of Debian's package or of docs/examples.
 const FORCE: &str = "echo ETCD_FORCE_NEW_CLUSTER_ONCE=true >>/etc/default/etcd; systemctl restart etcd";
 /// Free space in the file that is worth a defragmentation.
 const FREE_BYTES: i64 = 100 << 20;
@@ -124,7 +124,7 @@ impl Findings {
     }
 }
 
-/// The most important first.
+/// All findings, the most important first.
 fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Findings::default();
     for member in &facts.members {
@@ -172,7 +172,7 @@ fn disk(member: &Member, found: &mut Findings) {
     }
 }
 
-/// A member that began with an empty data directory and another `--initial-cluster`.
+/// Reports a member that founded another cluster, from an empty data directory and another `--initial-cluster`.
 fn other_cluster(facts: &Facts, member: &Member, cluster: &str, found: &mut Findings) {
     let name = member.label();
     let mut ours = facts.members.iter().filter(|member| member.own_status().is_some());
@@ -268,7 +268,7 @@ fn alarms(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// The place where a member can join again.
+/// The peer URLs with which a member can join again, or a placeholder.
 fn peer_urls(facts: &Facts, id: &str) -> String {
     let member = facts.members.iter().find(|member| member.id == id && !member.peer_urls.is_empty());
     member.map_or("http://HOST:2380".to_owned(), |member| shell_word(&member.peer_urls.join(",")))
@@ -282,7 +282,7 @@ fn keys_fill_quota(facts: &Facts) -> Option<bool> {
     match &facts.prefixes {
         Some(prefixes) if prefixes.largest.total.bytes > half.unsigned_abs() => Some(true),
         Some(prefixes) if prefixes.is_complete => Some(false),
-        // Old revisions are in use, too.
+        // The bytes in use include old revisions, so they are only an upper bound for the keys.
         _ => statuses().all(|status| status.db_bytes_in_use <= half).then_some(false),
     }
 }
@@ -381,7 +381,7 @@ fn clocks(facts: &Facts, found: &mut Findings) {
     found.add(Severity::Warning, text, wrong.1, "timedatectl");
 }
 
-/// `has_alarm`: whether the lack of space is known already.
+/// Warns of a nearly full quota and of free space in the file. `has_alarm`: whether NOSPACE is reported already.
 fn data(member: &Member, has_alarm: bool, found: &mut Findings) {
     let (name, Some(status)) = (member.label(), &member.status) else { return };
     if !has_alarm && status.quota_bytes > 0 && status.db_bytes > status.quota_bytes / 100 * FULL_PERCENT {
@@ -435,13 +435,13 @@ fn machine(name: &str, metrics: &Metrics, found: &mut Findings) {
 }
 
 impl Quantiles {
-    /// Whether 1 of 100 writes takes longer than this, in milliseconds. Few measurements say little.
+    /// Whether the 99th percentile is above `limit` milliseconds. False if there are too few measurements.
     pub fn exceed(&self, limit: f64) -> bool {
         self.count >= MEASURED_MIN && self.p99_milliseconds > limit
     }
 }
 
-/// A duration of one unit.
+/// Formats a duration in a single unit, such as `5 min`.
 pub fn span(seconds: u64) -> String {
     let (count, unit) = match seconds {
         0..120 => (seconds, "s"),

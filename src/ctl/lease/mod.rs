@@ -45,7 +45,7 @@ impl LeaseCommand {
     }
 }
 
-/// Lease IDs are printed in hexadecimal.
+/// Parses a lease ID in hexadecimal, as etcdctl prints it.
 fn parse_id(word: &std::ffi::OsStr) -> Result<i64, Exit> {
     go::parse_int(&word.to_string_lossy(), 16)
         .map_err(|error| Exit::bad_args(format!("bad lease ID arg ({error}), expecting ID in Hex")))

@@ -31,7 +31,7 @@ pub struct AddArgs {
     words: Vec<OsString>,
 }
 
-/// The second: the ID follows from the URLs and the second in which the member is added.
+/// The errors for a member that exists. Its ID is taken if the same URLs were added within the same second.
 const EXISTS: [&str; 2] = ["etcdserver: Peer URLs already exists", "etcdserver: member ID already exist"];
 
 impl AddArgs {

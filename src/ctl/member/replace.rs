@@ -123,7 +123,7 @@ impl Replacement {
         print_line(format_args!("Member {:16x} replaced by {new:16x}", self.old))
     }
 
-    /// Each step has its own command timeout.
+    /// Opens a client for one step, so that each step has its own command timeout.
     async fn client(&self) -> Result<Client, Exit> {
         Client::open(&self.settings, Timeout::Command).await
     }

@@ -89,7 +89,7 @@ pub fn render(reply: Reply<'_>, hex: bool) -> Vec<u8> {
     out
 }
 
-/// Go encodes a nil slice as `null`.
+/// Writes a list of objects. An empty one is `null`, as Go encodes a nil slice.
 fn each<T>(out: &mut Vec<u8>, list: &[T], write: impl Fn(&mut Object<'_>, &T)) {
     if list.is_empty() {
         null(out);
@@ -164,7 +164,7 @@ fn watch(o: &mut Object<'_>, reply: &WatchReply) {
     o.always("CompactRevision", reply.compact_revision);
     o.always("Canceled", reply.canceled);
     o.always("Created", false);
-    // The reason is printed as an error.
+    // The reason for a cancellation goes to standard error instead.
     o.always_text("CancelReason", "");
 }
 

@@ -147,7 +147,7 @@ impl Page {
         self.text.out.push(b'\n');
     }
 
-    /// Protobuf's compact text format, which omits zero values.
+    /// Prints an alarm in protobuf's compact text format, which omits zero values.
     fn alarm(&mut self, alarm: &pb::AlarmMember) {
         let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
         let kind = (alarm.alarm != 0).then(|| format!("alarm:{}", rows::alarm_name(alarm.alarm)));
@@ -183,7 +183,7 @@ fn push_line(to: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     to.push(b'\n');
 }
 
-/// `\x66\x6f\x6f`
+/// Escapes every byte: `foo` becomes `\x66\x6f\x6f`.
 fn escape_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }

@@ -56,7 +56,7 @@ fn push_row(out: &mut String, row: &[String], widths: &[usize], align: impl Fn(&
     out.push_str("│\n");
 }
 
-/// An odd blank goes to the right.
+/// Centres the text; an odd blank goes to the right.
 fn centre(text: &str, width: usize) -> String {
     let gap = width - length(text);
     let left = gap / 2;

@@ -83,7 +83,7 @@ impl Operands {
     }
 }
 
-/// Requires at least one blank.
+/// Skips leading blanks; `None` if there is none.
 fn skip_blanks(text: &[u8]) -> Option<&[u8]> {
     let rest = text.trim_ascii_start();
     (rest.len() < text.len()).then_some(rest)

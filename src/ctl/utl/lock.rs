@@ -11,7 +11,7 @@ use crate::data_dir::files::open;
 const LOCK_NOTICE: Duration = Duration::from_secs(1);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Waits for the lock that a running member holds. `timeout`: zero means none. etcdutl ends with a Go panic after it.
+/// Waits for the lock that a running member holds. After `timeout`, unless it is zero, fails as etcdutl does: with a panic.
 pub fn lock(path: &Path, timeout: Duration) -> Result<File, Exit> {
     let file = open(path).map_err(Exit::error)?;
     let mut waited = Duration::ZERO;

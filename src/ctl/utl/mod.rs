@@ -83,7 +83,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
     finish(result)
 }
 
-/// The log of a data directory. A copy may have only that of its original.
+/// The folder of a data directory's log. Warns if the directory is a copy that links to the log of its original.
 fn log_folder(data_dir: &Path) -> PathBuf {
     wal_dir::log_of(data_dir, |why| log("warn", &why, &serde_json::json!({ "data-dir": data_dir })))
 }

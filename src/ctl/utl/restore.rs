@@ -138,7 +138,7 @@ impl RestoreArgs {
         let (segment, bytes) = bootstrap.segment;
         files::write(&wals.join(segment.file_name()), &bytes)?;
         files::sync_folder(&wals)?;
-        // A start without the flag finds the log, and one with another log fails.
+        // With the link, a start without `--wal-dir` finds the log, and a start with another log fails.
         wal_dir::link_restored(&folder, &wals)?;
         for above in [folder.join("member"), folder.clone()] {
             files::sync_folder(&above)?;

@@ -11,7 +11,7 @@ pub struct Target {
     pub command: Vec<OsString>,
 }
 
-/// `has_dashes`: the command line has a `--`; `is_bare`: it has no arguments. Errors have etcdctl's texts.
+/// Decides what to watch. `has_dashes`: the command line has a `--`; `is_bare`: it has no arguments. Errors have etcdctl's texts.
 pub fn target(
     words: Vec<OsString>,
     command: Vec<OsString>,

@@ -83,7 +83,7 @@ pub fn relink(link: &Path, target: &Path) -> Result<(), String> {
     fs::rename(&draft, link).map_err(trouble)
 }
 
-/// `None` if there is no such path, or this process cannot reach it: opening the data directory explains that better.
+/// Resolves a path; `None` if it is missing or not accessible. Opening the data directory reports that with a better error.
 pub fn canonical(path: &Path) -> Result<Option<PathBuf>, String> {
     use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
     match fs::canonicalize(path) {

@@ -29,7 +29,7 @@ const ASIDE: &str = "before-import";
 const OLD: &str = "import.old";
 const NEW: &str = "import.new";
 
-/// The way in which a start gets its log.
+/// The action by which a start gets its log.
 enum Choice {
     /// `member/wal` is an ordinary folder, or missing.
     Stay,
@@ -43,8 +43,8 @@ enum Choice {
 
 /// Fails if a start on this data directory would use the log of another one, or miss its own. Changes nothing.
 ///
-/// Returns whether `member/wal` leads to the log of another one, and `given` is in its place. Locking the data directory
-/// can remove the signs of that.
+/// Returns whether `member/wal` leads to the log of another data directory, which `given` replaces. Locking the directory
+/// can remove the evidence, so this comes first.
 pub fn check(data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
     choose(data_dir, given, false)?;
     Ok(matches!(follow(data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
@@ -296,7 +296,7 @@ fn check_origin(data_dir: &Path, log: &Path) -> Result<(), String> {
     };
     let is_restored = snaps.join(snap::file_name(term, index)).exists();
     let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
-    // The mark goes with the entries around it once there are newer checkpoints.
+    // Newer checkpoints let the log drop the mark together with the entries around it.
     let is_forgotten = replayed.snapshots.iter().all(|mark| mark.index > index)
         && replayed.entries.first().is_none_or(|first| first.index > index.saturating_add(1));
     if !is_restored || is_known || is_forgotten {

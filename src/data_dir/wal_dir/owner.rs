@@ -18,7 +18,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-/// An empty file lets the next data directory have the log.
+/// The file that names the owner. If it is empty, the next data directory may claim the log.
 pub const FILE: &str = "owner.json";
 /// The resolution of a file system's times.
 const TICK: Duration = Duration::from_millis(4);
@@ -26,9 +26,9 @@ const TICK: Duration = Duration::from_millis(4);
 /// Another data directory that uses a folder.
 #[derive(Debug, Default)]
 pub struct Other {
-    /// Its path at its last start. Version 0.1.0 kept none.
+    /// The directory's path at its last start. Version 0.1.0 stored none.
     pub data_dir: Option<PathBuf>,
-    /// The folder's path in it, if it is below.
+    /// The folder's path relative to that directory, if it lies inside.
     pub inner: Option<PathBuf>,
 }
 
@@ -36,9 +36,9 @@ pub struct Other {
 #[serde(rename_all = "kebab-case")]
 struct Owner {
     data_dir: String,
-    /// Of the data directory and its `member` folder: an import replaces one of them.
+    /// The identities of the data directory and of its `member` folder. An import replaces one of the two.
     identities: Vec<String>,
-    /// Of this file. It differs in a copy of the log, which is free to use.
+    /// The identity of this file. It differs in a copy of the log, which any data directory may claim.
     file: String,
 }
 
@@ -119,7 +119,7 @@ fn identities(data_dir: &Path) -> Vec<String> {
     if born.is_empty() { folders.first().map(identity).into_iter().collect() } else { born }
 }
 
-/// Stays when the file moves within its file system, and when that is mounted elsewhere.
+/// Identifies a file. The result survives a move within the file system and a mount elsewhere, but not a copy.
 fn identity(facts: &Metadata) -> String {
     match birth(facts) {
         Some(age) => format!("born {}.{:09}", age.as_secs(), age.subsec_nanos()),
@@ -155,7 +155,7 @@ fn is_unused_copy(data_dir: &Path, log: &Path) -> io::Result<bool> {
     for name in segments(log).map_err(io::Error::other)? {
         let facts = fs::metadata(log.join(name))?;
         let born = facts.created()?;
-        // A copied segment is older than its birth.
+        // A copied segment keeps a modification time from before its creation.
         is_older |= born < made && facts.modified()? >= born;
     }
     if !is_older && has_image {

@@ -1,6 +1,6 @@
-//! The watchers of one range. Those at the same place share a watch of the cluster: a group. Watchers that
-//! need earlier events, or whose client reads too slowly, have a group of their own until they are at the
-//! place of another one.
+//! The watchers of one range. Those at the same revision share a watch of the cluster: a group. Watchers that
+//! need earlier events, or whose client reads too slowly, have a group of their own until they have caught up
+//! with another one.
 use super::{
     outbox::{Offered, Outbox},
     watcher::{self, Watcher},
@@ -23,7 +23,7 @@ pub struct Group {
     next: i64,
     /// The cluster's revision when its watch was opened. Until `next` has passed it, the watch can be busy with old events.
     present: i64,
-    /// Its only client has too many unread responses, and holds up the watch.
+    /// Whether the group's only client has too many unread responses, and holds up the watch.
     is_waiting: bool,
     requests: Option<UnboundedSender<WatchRequest>>,
     task: Option<AbortHandle>,
@@ -42,7 +42,7 @@ pub enum Delivered {
     Done,
     /// Offer the same again when this outbox has room.
     Wait(Outbox),
-    /// The group is no more: its watchers have left or joined another one.
+    /// The group was removed: its watchers have left or joined another one.
     Over,
 }
 
@@ -121,7 +121,7 @@ impl Groups {
     /// itself at the next response.
     fn lost(&mut self, at: usize, count: usize) -> Option<AbortHandle> {
         let is_empty = self.groups[at].watchers.is_empty();
-        // One watcher of each group is not counted.
+        // The metric counts only the watchers beyond the first of each group.
         let counted = count.saturating_sub(usize::from(is_empty));
         self.metrics.watchers_coalescing.sub(i64::try_from(counted).unwrap_or(i64::MAX));
         if is_empty { self.groups.remove(at)?.task } else { None }
@@ -137,12 +137,12 @@ impl Groups {
         }
     }
 
-    /// The revision from which on a group's watch has to deliver events. `None` if the group is no more.
+    /// The first revision that a group's watch has yet to deliver. `None` if the group was removed.
     pub fn next(&mut self, number: u64) -> Option<i64> {
         self.find(number).map(|group| group.next)
     }
 
-    /// A group's watch was opened when the cluster was at this revision.
+    /// Notes that a group's watch was opened when the cluster was at this revision.
     pub fn opened(
         &mut self,
         number: u64,
@@ -210,7 +210,7 @@ impl Groups {
         self.merge(number)
     }
 
-    /// Every event up to the header's revision was delivered. `is_periodic`: the cluster says so by itself.
+    /// Handles a progress notification of a group's watch. `is_periodic`: the cluster sent it without a request.
     pub fn progress(&mut self, number: u64, header: ResponseHeader, is_periodic: bool) -> Delivered {
         let Some(group) = self.find(number) else { return Delivered::Over };
         group.next = group.next.max(header.revision + 1);
@@ -275,7 +275,7 @@ impl Group {
     fn request_progress(&self) {
         if let Some(requests) = &self.requests {
             let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            // The next watch repeats what this one misses.
+            // If the stream is broken, `opened` repeats the request on the next one.
             requests.send(WatchRequest { request_union: Some(request) }).ok();
         }
     }

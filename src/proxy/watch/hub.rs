@@ -44,7 +44,7 @@ type Shared = Arc<Mutex<Groups>>;
 pub struct Hub {
     pub keyspace: Keyspace,
     metrics: Arc<ProxyMetrics>,
-    /// Locked before the groups of a target.
+    /// Lock order: this map first, then the groups of a target.
     targets: Mutex<BTreeMap<Target, Shared>>,
     last_watcher: AtomicU64,
 }
@@ -55,7 +55,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The reason why a watch ends.
 enum WatchEnd {
-    /// The group is no more.
+    /// The group was removed.
     Over,
     Broken(Status),
     /// The cluster cancelled it.
@@ -71,7 +71,7 @@ impl Hub {
         self.last_watcher.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Needs a tokio runtime.
+    /// Adds a watcher, and starts a watch of the cluster if no group can serve it. Needs a tokio runtime.
     pub fn join(self: &Arc<Self>, target: &Target, watcher: Watcher) {
         let mut targets = lock(&self.targets);
         let new = || Arc::new(Mutex::new(Groups::new(self.metrics.clone())));
@@ -108,7 +108,7 @@ impl Hub {
         }
     }
 
-    /// Keeps a group's watch open until the group is no more.
+    /// Keeps a group's watch open until the group is removed.
     async fn follow(self: Arc<Self>, target: Target, shared: Shared, number: u64) {
         let (mut pause, mut failures) = (PAUSE_MIN, 0);
         loop {
@@ -145,7 +145,7 @@ impl Hub {
             }
             failures += 1;
             let is_final = match why.message() == NO_LEADER {
-                // Another member may have one.
+                // Another member may have a leader.
                 true => failures >= self.keyspace.upstream.links().len(),
                 false => !is_local(&why) && why.code() != Code::Unavailable,
             };

@@ -58,7 +58,7 @@ struct Session {
     hub: Arc<Hub>,
     caller: Caller,
     outbox: Outbox,
-    /// By the client's IDs, with their numbers in the hub.
+    /// The target and the hub's number of each watcher, by the client's watch ID.
     watchers: BTreeMap<i64, (Target, u64)>,
     next_id: i64,
     /// The latest header from the cluster.
@@ -218,7 +218,7 @@ pub struct Replies {
 /// The answer to a progress request, which is due when the last watcher has reported.
 struct Progress {
     missing: BTreeSet<i64>,
-    /// With the lowest revision so far.
+    /// The header with the lowest revision reported so far.
     header: Option<ResponseHeader>,
 }
 

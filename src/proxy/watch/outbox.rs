@@ -28,7 +28,7 @@ pub enum Delivery {
         /// The client accepts a large response in parts.
         fragment: bool,
     },
-    /// The client wants to know how far these watchers are together.
+    /// The client has requested the progress of these watchers; it gets the lowest of their revisions.
     ProgressAsked(BTreeSet<i64>),
     /// These watchers have sent everything up to the header's revision.
     Progress {
@@ -67,16 +67,16 @@ pub struct Outbox {
     unread: Arc<Unread>,
 }
 
-/// The length of the unread responses.
+/// Counts the bytes of the unread responses.
 #[derive(Default)]
 pub struct Unread {
     bytes: AtomicUsize,
-    /// Half of the bytes are free again.
+    /// Notified when the unread bytes fall to half of the limit.
     room: Notify,
 }
 
 impl Unread {
-    /// The client reads this item.
+    /// Subtracts an item that the client reads.
     pub fn remove(&self, item: &Delivery) {
         let bytes = item.bytes();
         let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -108,7 +108,7 @@ impl Outbox {
         }
     }
 
-    /// Waits for a place, whatever the bytes.
+    /// Waits for a free slot in the queue, and ignores the limit of bytes.
     pub async fn send(&self, item: Delivery) {
         // Fails if the client has gone.
         if let Ok(place) = self.items.reserve().await {
@@ -116,7 +116,7 @@ impl Outbox {
         }
     }
 
-    /// Like `send`, in the background if there is no place now.
+    /// Like `send`, in the background if the queue is full.
     pub fn send_soon(&self, item: Delivery) {
         match self.items.try_reserve() {
             Ok(place) => self.put(place, item),
@@ -129,7 +129,7 @@ impl Outbox {
     }
 
     fn put(&self, place: Permit<'_, Delivery>, item: Delivery) {
-        // First, so that the reader never subtracts more than there is.
+        // Count before sending, so that the reader never subtracts more than there is.
         self.unread.bytes.fetch_add(item.bytes(), Ordering::Relaxed);
         place.send(item);
     }
@@ -146,7 +146,7 @@ impl Outbox {
 
     async fn room_for_bytes(&self) {
         loop {
-            // Before the look at the bytes, so that no notice is missed.
+            // Register before reading the count, so that no notification is missed.
             let room = self.unread.room.notified();
             if self.unread.bytes.load(Ordering::Relaxed) <= BYTES_MAX / 2 {
                 return;
@@ -164,7 +164,7 @@ impl Outbox {
         Arc::ptr_eq(&self.unread, &other.unread)
     }
 
-    /// A number of this client, for an order.
+    /// Identifies the client, to sort watchers by client.
     pub fn address(&self) -> usize {
         Arc::as_ptr(&self.unread).addr()
     }

@@ -7,12 +7,12 @@ use detcd_proto::{
 use tonic::Status;
 
 pub struct Watcher {
-    /// Unique in this process.
+    /// Identifies the watcher in this process.
     pub number: u64,
-    /// The client's name for it.
+    /// The watch ID on the client's stream.
     pub id: i64,
     pub outbox: Outbox,
-    /// Events below this revision were sent, or are not for it.
+    /// The first revision that the watcher still needs.
     pub next: i64,
     no_put: bool,
     no_delete: bool,
@@ -39,7 +39,7 @@ impl Watcher {
         }
     }
 
-    /// Offers the events from `next` on; `then` follows the last of them.
+    /// Offers the events from `next` on to the client. `then`: the revision after the last event.
     pub fn offer(&mut self, response: &WatchResponse, then: i64) -> Offered {
         let events: Vec<Event> = response.events.iter().filter_map(|event| self.own(event)).collect();
         let offered = match events.is_empty() {
@@ -86,7 +86,7 @@ impl Watcher {
 pub fn progress(watchers: &mut [Watcher], header: ResponseHeader, is_periodic: bool) {
     let Some(outbox) = watchers.first().map(|watcher| watcher.outbox.clone()) else { return };
     let (mut asked, mut notified) = (Vec::new(), Vec::new());
-    // The others start later.
+    // A watcher that starts at a future revision gets no notification.
     for watcher in watchers.iter_mut().filter(|watcher| watcher.next <= header.revision + 1) {
         watcher.next = header.revision + 1;
         if std::mem::take(&mut watcher.is_progress_asked) {
@@ -100,7 +100,7 @@ pub fn progress(watchers: &mut [Watcher], header: ResponseHeader, is_periodic: b
         outbox.send_soon(Delivery::Progress { ids: asked, header });
     }
     if !notified.is_empty() {
-        // A full client has events to read first; the next notification tries again.
+        // Dropped if the outbox is full: the client has events to read, and the next notification tries again.
         outbox.offer(Delivery::Notification { ids: notified, header });
     }
 }
