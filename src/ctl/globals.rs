@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::{Arg, ArgAction, Args};
 use detcd_runtime_tokio::tls::ClientFiles;
 
 use super::password;
@@ -328,34 +328,14 @@ pub fn identity(
 
 /// Warns about `ETCDCTL_*` variables that this command does not use, which are often typos.
 pub fn warn_unknown_variables(variables: impl Iterator<Item = OsString>, command: &str) {
-    const KNOWN: &[&str] = &[
-        "ENDPOINTS",
-        "WRITE_OUT",
-        "HEX",
-        "DIAL_TIMEOUT",
-        "COMMAND_TIMEOUT",
-        "KEEPALIVE_TIME",
-        "KEEPALIVE_TIMEOUT",
-        "MAX_REQUEST_BYTES",
-        "MAX_RECV_BYTES",
-        "DEBUG",
-        "USER",
-        "PASSWORD",
-        "AUTH_JWT_TOKEN",
-        "INSECURE_TRANSPORT",
-        "INSECURE_SKIP_TLS_VERIFY",
-        "CACERT",
-        "CERT",
-        "KEY",
-        "DISCOVERY_SRV",
-        "DISCOVERY_SRV_NAME",
-        "INSECURE_DISCOVERY",
-    ];
+    let flags = GlobalArgs::augment_args(clap::Command::new("etcdctl"));
+    let known: Vec<String> =
+        flags.get_arguments().filter_map(Arg::get_long).map(FlagResolver::variable).collect();
     for name in variables.filter_map(|name| name.into_string().ok()) {
         let Some(rest) = name.strip_prefix("ETCDCTL_") else { continue };
         let is_its_own =
             matches!((command, rest), ("watch", "WATCH_KEY" | "WATCH_RANGE_END") | ("endpoint", "CLUSTER"));
-        if !KNOWN.contains(&rest) && !is_its_own {
+        if !known.contains(&name) && !is_its_own {
             error_line!("{}", log_line("warn", "unrecognized environment variable", &name));
         }
     }

@@ -1,6 +1,7 @@
 //! LeaseKeepAlive: the renewals of all clients go through one stream, and requests for the same lease at the same time are
 //! one request.
 use super::{
+    AbortOnDrop,
     caller::Caller,
     path,
     upstream::{ANSWER_TIMEOUT, Upstream},
@@ -20,7 +21,6 @@ use tokio::{
         },
         oneshot,
     },
-    task::AbortHandle,
     time::{Instant, sleep_until},
 };
 use tonic::{Request, Response, Status, Streaming, codegen::tokio_stream::Stream};
@@ -89,7 +89,7 @@ impl KeepAlives {
                 }
             }
         });
-        Ok(Response::new(Answers { answers, task: task.abort_handle() }))
+        Ok(Response::new(Answers { answers, _task: AbortOnDrop(task.abort_handle()) }))
     }
 }
 
@@ -152,13 +152,7 @@ async fn renew(upstream: Arc<Upstream>, caller: Caller, mut renewals: UnboundedR
 /// The responses to one client.
 pub struct Answers {
     answers: Receiver<Answer>,
-    task: AbortHandle,
-}
-
-impl Drop for Answers {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: AbortOnDrop,
 }
 
 impl Stream for Answers {

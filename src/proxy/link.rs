@@ -1,4 +1,5 @@
 //! One endpoint of the cluster and its connection, which is dialled again whenever it breaks.
+use super::AbortOnDrop;
 use crate::client::{Address, Connector};
 use detcd_runtime_tokio::client_tls::ClientTls;
 use std::{
@@ -7,7 +8,6 @@ use std::{
 };
 use tokio::{
     sync::{Notify, watch},
-    task::AbortHandle,
     time::sleep,
 };
 use tonic::transport::{Channel, Endpoint};
@@ -63,13 +63,7 @@ pub struct KeptLink(Arc<Kept>);
 
 struct Kept {
     link: Arc<Link>,
-    task: AbortHandle,
-}
-
-impl Drop for Kept {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: AbortOnDrop,
 }
 
 impl std::ops::Deref for KeptLink {
@@ -104,7 +98,7 @@ impl KeptLink {
         let (state, broken) = (Mutex::new(State::Dialling), Notify::new());
         let link = Arc::new(Link { address, is_secure, state, broken, changed });
         let task = tokio::spawn(link.clone().keep_up(endpoint, connector)).abort_handle();
-        Ok(KeptLink(Arc::new(Kept { link, task })))
+        Ok(KeptLink(Arc::new(Kept { link, _task: AbortOnDrop(task) })))
     }
 
     pub fn is(&self, other: &KeptLink) -> bool {

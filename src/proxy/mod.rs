@@ -26,6 +26,7 @@ use crate::{
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_runtime_tokio::{arguments::arguments, tls::go_text};
 use std::{ffi::OsString, io, net::TcpListener, process::ExitCode};
+use tokio::task::AbortHandle;
 
 /// etcd server
 #[derive(Debug, Parser)]
@@ -69,6 +70,15 @@ pub fn main() -> ExitCode {
         Err(error) => return refuse(line, &error),
     };
     finish(result)
+}
+
+/// Aborts a task when it is dropped.
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 /// Writes the log to standard error, as a member does by default.

@@ -8,13 +8,13 @@ use std::{io, slice};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::clock;
 use detcd_runtime_tokio::tls::go_text;
-use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout};
 
 use super::facts::{Alarm, Command, Facts, Hash, Hashes, Member, Prefixes, Read, Status, milliseconds};
 use super::metrics::Page;
 use crate::cli::Exit;
 use crate::client::{Address, CallError, Client, Identity, Settings, Timeout, error::PERMISSION_DENIED};
+use crate::ctl::endpoint::ask_all;
 use crate::ctl::{http, space};
 use crate::go;
 
@@ -58,36 +58,33 @@ pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Res
         },
         tls: settings.tls.is_some(),
     };
-    LocalSet::new()
-        .run_until(async {
-            let mut answers = ask_all(settings, settings.endpoints.clone()).await?;
-            let id = main_cluster(&answers);
-            mark_others(&mut answers, id);
-            let is_ours = |answer: &&mut Answer| answer.cluster_id == id && !answer.list.is_empty();
-            let list = answers.iter_mut().find(is_ours);
-            let list = list.map(|answer| std::mem::take(&mut answer.list)).unwrap_or_default();
-            if cluster {
-                let missing = missing(&list, &answers);
-                answers.extend(ask_all(settings, missing).await?);
-                mark_others(&mut answers, id);
-            }
-            let mut answers = arrange(answers, &list, cluster);
-            let hashes = hashes(settings, &mut answers).await;
-            let prefixes = if with_keys { Some(prefixes(&mut answers).await) } else { None };
-            let ours = answers.iter_mut().filter(|answer| answer.member.other_cluster.is_none());
-            let alarms = ours.flat_map(|answer| std::mem::take(&mut answer.alarms)).collect();
-            Ok(Facts {
-                time: clock::rfc3339(nanos, 3),
-                command,
-                cluster_id: if id == 0 { String::new() } else { hex(id) },
-                members: answers.into_iter().map(|answer| answer.member).collect(),
-                alarms,
-                hashes,
-                prefixes,
-                logs: Vec::new(),
-            })
-        })
-        .await
+
+    let mut answers = ask_all(settings, settings.endpoints.clone(), ask).await?;
+    let id = main_cluster(&answers);
+    mark_others(&mut answers, id);
+    let is_ours = |answer: &&mut Answer| answer.cluster_id == id && !answer.list.is_empty();
+    let list = answers.iter_mut().find(is_ours);
+    let list = list.map(|answer| std::mem::take(&mut answer.list)).unwrap_or_default();
+    if cluster {
+        let missing = missing(&list, &answers);
+        answers.extend(ask_all(settings, missing, ask).await?);
+        mark_others(&mut answers, id);
+    }
+    let mut answers = arrange(answers, &list, cluster);
+    let hashes = hashes(settings, &mut answers).await;
+    let prefixes = if with_keys { Some(prefixes(&mut answers).await) } else { None };
+    let ours = answers.iter_mut().filter(|answer| answer.member.other_cluster.is_none());
+    let alarms = ours.flat_map(|answer| std::mem::take(&mut answer.alarms)).collect();
+    Ok(Facts {
+        time: clock::rfc3339(nanos, 3),
+        command,
+        cluster_id: if id == 0 { String::new() } else { hex(id) },
+        members: answers.into_iter().map(|answer| answer.member).collect(),
+        alarms,
+        hashes,
+        prefixes,
+        logs: Vec::new(),
+    })
 }
 
 /// The ID of the cluster that most endpoints serve; in a tie, of the one with more members. 0 if none answers.
@@ -107,19 +104,6 @@ fn mark_others(answers: &mut [Answer], id: u64) {
 
 fn hex(id: u64) -> String {
     format!("{id:x}")
-}
-
-async fn ask_all(settings: &Settings, endpoints: Vec<String>) -> Result<Vec<Answer>, Exit> {
-    let ask = |endpoint: String| {
-        let settings = settings.clone();
-        tokio::task::spawn_local(async move { ask(&settings, endpoint).await })
-    };
-    let asked: Vec<_> = endpoints.into_iter().map(ask).collect();
-    let mut answers = Vec::new();
-    for answer in asked {
-        answers.push(answer.await.map_err(Exit::error)?);
-    }
-    Ok(answers)
 }
 
 /// An endpoint of each started member that did not answer and was not asked at one of its URLs.

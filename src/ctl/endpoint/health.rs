@@ -1,7 +1,6 @@
 //! `endpoint health`: makes a linearizable read and checks for alarms.
 
 use detcd_proto::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
-use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::cli::Exit;
@@ -10,21 +9,7 @@ use crate::ctl::print::{Health, Printer, Reply};
 
 /// Checks all endpoints concurrently and prints them in order.
 pub async fn run(settings: &Settings, printer: &Printer, endpoints: Vec<String>) -> Result<(), Exit> {
-    let local = LocalSet::new();
-    let list = local
-        .run_until(async {
-            let ask = |endpoint: String| {
-                let settings = settings.clone();
-                tokio::task::spawn_local(async move { check(&settings, endpoint).await })
-            };
-            let asked: Vec<_> = endpoints.into_iter().map(ask).collect();
-            let mut list = Vec::new();
-            for answer in asked {
-                list.push(answer.await.map_err(Exit::error)?);
-            }
-            Ok::<_, Exit>(list)
-        })
-        .await?;
+    let list = super::ask_all(settings, endpoints, check).await?;
     printer.print(Reply::Health(&list))?;
     if list.iter().all(Health::is_healthy) { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
 }

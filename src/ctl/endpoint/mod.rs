@@ -8,6 +8,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use detcd_proto::etcdserverpb::MemberListRequest;
+use tokio::task::LocalSet;
 
 use super::context::{Context, Words};
 use super::globals::{Options, shadowed};
@@ -80,6 +81,25 @@ async fn members(settings: &Settings) -> Result<Vec<String>, Exit> {
         Exit::error(format!("failed to fetch endpoints from etcd cluster member list: {error}"))
     })?;
     Ok(response.members.into_iter().flat_map(|member| member.client_urls).collect())
+}
+
+/// Asks all endpoints at once. Returns the answers in the order of the endpoints.
+pub async fn ask_all<T: 'static>(
+    settings: &Settings,
+    endpoints: Vec<String>,
+    ask: impl AsyncFn(&Settings, String) -> T + Copy + 'static,
+) -> Result<Vec<T>, Exit> {
+    let tasks = LocalSet::new();
+    let start = |endpoint| {
+        let settings = settings.clone();
+        tasks.spawn_local(async move { ask(&settings, endpoint).await })
+    };
+    let asked: Vec<_> = endpoints.into_iter().map(start).collect();
+    let mut answers = Vec::new();
+    for answer in asked {
+        answers.push(tasks.run_until(answer).await.map_err(Exit::error)?);
+    }
+    Ok(answers)
 }
 
 /// Connects to a single endpoint.

@@ -6,7 +6,7 @@ mod watcher;
 
 pub use hub::Hub;
 
-use super::{caller::Caller, path, upstream::ANSWER_TIMEOUT};
+use super::{AbortOnDrop, caller::Caller, path, upstream::ANSWER_TIMEOUT};
 use crate::client::error::{code_name, is_local};
 use detcd_core::{ClientError, KeyRange, SeededBugs, watch};
 use detcd_proto::etcdserverpb::{
@@ -23,7 +23,6 @@ use std::{
 };
 use tokio::{
     sync::mpsc::{Receiver, channel},
-    task::AbortHandle,
     time::timeout,
 };
 use tonic::{Code, Request, Response, Status, Streaming, codegen::tokio_stream::Stream};
@@ -50,7 +49,14 @@ pub async fn watch(
     };
     let task = tokio::spawn(session.run(request.into_inner())).abort_handle();
     let parts = VecDeque::new();
-    Ok(Response::new(Replies { inbox, unread, task, parts, progress: None, is_over: false }))
+    Ok(Response::new(Replies {
+        inbox,
+        unread,
+        _task: AbortOnDrop(task),
+        parts,
+        progress: None,
+        is_over: false,
+    }))
 }
 
 /// The requests of one client's stream. Dropping it cancels its watchers.
@@ -208,7 +214,7 @@ fn is_refusal(code: Code) -> bool {
 pub struct Replies {
     inbox: Receiver<Delivery>,
     unread: Arc<Unread>,
-    task: AbortHandle,
+    _task: AbortOnDrop,
     /// The rest of a split response.
     parts: VecDeque<WatchResponse>,
     progress: Option<Progress>,
@@ -220,12 +226,6 @@ struct Progress {
     missing: BTreeSet<i64>,
     /// The header with the lowest revision reported so far.
     header: Option<ResponseHeader>,
-}
-
-impl Drop for Replies {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 impl Replies {
