@@ -1,6 +1,6 @@
 //! Users, roles and tokens over gRPC.
 
-use crate::support::{Folder, Member, cluster, started};
+use crate::support::{Folder, Member, cluster, started, started_cluster};
 use detcd_core::auth::Principal;
 use detcd_driver::Signer as _;
 use detcd_proto::{
@@ -351,12 +351,7 @@ async fn only_root_manages_users_and_roles() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_accepts_a_simple_token_until_it_restarts() {
     let folder = Folder::new("auth-three");
-    let mut members = cluster(&folder, 3);
-    for member in &mut members {
-        member.flag("--bcrypt-cost=4");
-        member.start();
-    }
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, 3, &["--bcrypt-cost=4"]);
     create_users(&members[0]).await.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     for from in &members {
         let word = token(from, "ann", "annpw").await.unwrap();

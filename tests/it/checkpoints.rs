@@ -1,19 +1,16 @@
 //! Members that write checkpoints frequently are killed under load.
 
 use crate::support::{
-    Folder, Member, cluster,
+    Folder, Member,
     load::{Load, check, start},
+    started_cluster,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::{fs, time::Duration};
 
 fn eager(name: &str, count: usize) -> (Folder, Vec<Member>) {
     let folder = Folder::new(name);
-    let mut members = cluster(&folder, count);
-    for member in &mut members {
-        member.flag("--snapshot-count=40");
-    }
-    start(&mut members);
+    let members = started_cluster(&folder, count, &["--snapshot-count=40"]);
     (folder, members)
 }
 

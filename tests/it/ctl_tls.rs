@@ -1,10 +1,10 @@
 //! etcdctl against a member that requires certificates.
-use crate::support::{Folder, Member, alone, etcdctl, free_port, proxy, retry};
+use crate::support::{Folder, Member, alone, etcdctl, etcdctl_command, free_port, proxy, retry, texts};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use std::{
     fs,
     io::{BufRead as _, BufReader},
-    process::{Child, Command, Output, Stdio},
+    process::{Child, Output, Stdio},
     sync::mpsc,
     thread,
     time::Duration,
@@ -47,11 +47,6 @@ fn flags(folder: &Folder, names: [&str; 3]) -> Vec<String> {
 fn run(endpoints: &str, flags: &[String], command: &str) -> Output {
     let args: Vec<&str> = flags.iter().map(String::as_str).chain(command.split(' ')).collect();
     etcdctl(endpoints, &args)
-}
-
-fn texts(output: Output) -> (Option<i32>, String, String) {
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
 #[test]
@@ -173,11 +168,9 @@ fn a_renewed_certificate_is_used_for_the_next_connection() {
     let mut proxy = proxy(&folder, "grpc-proxy", &[], &own.iter().map(String::as_str).collect::<Vec<_>>());
     proxy.set("endpoints", &format!("https://{secure}"));
     proxy.start();
-    let watch = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
+    let watch = etcdctl_command()
         .args([&format!("--endpoints={secure}"), "watch", "--rev=1", "k"])
         .args(&own)
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

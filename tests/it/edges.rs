@@ -1,5 +1,5 @@
 //! Rarely used requests.
-use crate::support::{Folder, Member, cluster, started};
+use crate::support::{Folder, Member, started, started_cluster};
 use detcd_proto::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
 use detcd_runtime_tokio::generated::etcdserverpb::{
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient,
@@ -61,13 +61,7 @@ async fn a_range_stream_has_the_content_of_the_range() {
 #[tokio::test]
 async fn the_leadership_moves_to_a_valid_transferee() {
     let folder = Folder::new("move-leader");
-    let mut members = cluster(&folder, 3);
-    for member in &mut members {
-        member.start();
-    }
-    for member in &mut members {
-        member.wait_healthy();
-    }
+    let members = started_cluster(&folder, 3, &[]);
     let status = members[0].status().await.unwrap();
     let mut ids = Vec::new();
     for member in &members {

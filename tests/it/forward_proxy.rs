@@ -1,10 +1,9 @@
 //! A proxy of the environment, which alone knows the hosts behind it.
-use crate::support::{Folder, Member, cluster};
+use crate::support::{Folder, Member, cluster, etcdctl_command};
 use std::{
     collections::BTreeSet,
     io::{Read as _, Write as _, copy},
     net::{Shutdown, TcpListener, TcpStream},
-    process::{Command, Stdio},
     sync::{Arc, Mutex},
     thread,
 };
@@ -68,10 +67,8 @@ fn etcdctl_and_members_find_each_other_behind_a_proxy() {
     members.iter_mut().for_each(Member::wait_healthy);
     let endpoint = members[0].client.replace("127.0.0.1", "c.invalid");
     let put = |variables: &[(&str, &str)]| {
-        let mut etcdctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        let etcdctl = etcdctl.env_clear().envs(variables.iter().copied()).stdin(Stdio::null());
         let args = [&format!("--endpoints={endpoint}"), "--command-timeout=20s", "put", "a", "b"];
-        etcdctl.args(args).output().unwrap().status.success()
+        etcdctl_command().envs(variables.iter().copied()).args(args).output().unwrap().status.success()
     };
     assert!(put(&[("HTTPS_PROXY", &url), ("NO_PROXY", "m.invalid")]));
     assert_eq!(Vec::from_iter(seen.lock().unwrap().clone()), ["CONNECT c.invalid", "http m.invalid"]);

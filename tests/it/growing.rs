@@ -136,7 +136,7 @@ async fn membership_changes_lose_no_acknowledged_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_needs_the_right_member_list_and_force_new_cluster_drops_the_others() {
     let folder = Folder::new("joining");
-    let mut members = started_cluster(&folder, 3);
+    let mut members = started_cluster(&folder, 3, &[]);
     assert!(members[1].etcdctl(&["put", "k", "v"]).status.success());
 
     // The cluster does not have this member.

@@ -1,5 +1,5 @@
 //! The Lock and Election services, and etcdctl's commands for them.
-use crate::support::{Folder, Member, in_time, started};
+use crate::support::{Folder, Member, in_time, started, texts};
 use detcd_proto::{
     etcdserverpb as pb,
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
@@ -174,9 +174,7 @@ async fn an_election_is_won_proclaimed_observed_and_resigned() {
 
 /// Waits for the process; returns exit code, standard output and standard error.
 fn ended(child: Child) -> (Option<i32>, String, String) {
-    let output = child.wait_with_output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (output.status.code(), text(output.stdout), text(output.stderr))
+    texts(child.wait_with_output().unwrap())
 }
 
 /// The first line of the process, without the newline.

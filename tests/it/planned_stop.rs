@@ -98,7 +98,7 @@ fn leader(members: &[Member], runtime: &Runtime) -> usize {
 fn stop_under_load(size: usize) {
     let stops = std::env::var("STOPS").map_or(2, |stops| stops.parse().expect("STOPS is a number"));
     let folder = Folder::new("planned-stop");
-    let mut members = started_cluster(&folder, size);
+    let mut members = started_cluster(&folder, size, &[]);
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     // By error: how many requests had it, and how many of them were done.

@@ -80,7 +80,7 @@ fn create(key: &str) -> pb::WatchCreateRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_share_one_watch_of_the_member() {
     let folder = Folder::new("proxy-watch");
-    let members = started_cluster(&folder, 1);
+    let members = started_cluster(&folder, 1, &[]);
     let proxy = started_proxy(&folder, &members, &[]);
     let mut kv = proxy.kv();
     kv.put(put("k", "1")).await.unwrap();
@@ -142,7 +142,7 @@ async fn many_watchers_share_one_watch_of_the_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_on_every_key_and_no_client_sees_it() {
     let folder = Folder::new("proxy-namespace");
-    let members = started_cluster(&folder, 1);
+    let members = started_cluster(&folder, 1, &[]);
     let proxy = started_proxy(&folder, &members, &["--namespace=app/"]);
     let (mut kv, mut direct) = (proxy.kv(), members[0].kv());
     direct.put(put("secret", "")).await.unwrap();
@@ -197,13 +197,7 @@ async fn a_namespace_is_on_every_key_and_no_client_sees_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_the_proxy_do_not_notice_that_a_member_dies() {
     let folder = Folder::new("proxy-kill");
-    let mut members = cluster(&folder, 3);
-    for member in &mut members {
-        member.flag("--heartbeat-interval=40");
-        member.flag("--election-timeout=400");
-        member.start();
-    }
-    members.iter_mut().for_each(Member::wait_healthy);
+    let mut members = started_cluster(&folder, 3, &["--heartbeat-interval=40", "--election-timeout=400"]);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=60", "--advertise-client-url=127.0.0.1:1"];
     let proxy = started_proxy(&folder, &members, &flags);
     let mut kv = proxy.kv();

@@ -1,4 +1,4 @@
-//! `--record`: the files of the flight recorder, and their replay by the same core.
+//! `--record`: the files of the recorder, and their replay by the same core.
 use crate::support::{Folder, alone};
 use bytes::Bytes;
 use detcd_core::{ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Ticket};
@@ -170,7 +170,7 @@ fn a_server_is_recorded_with_every_restart() {
         member.terminate();
     }
     let files = files(&folder);
-    assert_eq!(files.len(), 2, "one for each life");
+    assert_eq!(files.len(), 2, "one for each start");
     let has = |file: &Bytes, text: &str| file.windows(text.len()).any(|part| part == text.as_bytes());
     for file in &files {
         assert!(has(file, "the key") && !has(file, SECRET));

@@ -1,9 +1,8 @@
 //! Members and clusters that come back with the commands that logs and `etcdctl diagnose` name.
-use crate::support::{Folder, Member, etcdctl, retry, started_cluster};
+use crate::support::{Folder, Member, etcdctl, etcdctl_command, retry, started_cluster};
 use std::{
     fs::File,
     path::Path,
-    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -12,13 +11,7 @@ fn joined_by(command: &str, folder: &Folder, old: &Member) -> Member {
     let output = folder.path().join("replace");
     let mut words = command.split(' ');
     assert_eq!(words.next(), Some("etcdctl"), "{command}");
-    let mut child = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
-        .args(words)
-        .stdin(Stdio::null())
-        .stdout(File::create(&output).unwrap())
-        .spawn()
-        .unwrap();
+    let mut child = etcdctl_command().args(words).stdout(File::create(&output).unwrap()).spawn().unwrap();
     let text = || std::fs::read_to_string(&output).unwrap();
     let begin = Instant::now();
     while !text().contains("ETCD_INITIAL_CLUSTER_STATE=") {
@@ -55,7 +48,7 @@ fn part<'a>(text: &'a str, begin: &str, end: &str) -> &'a str {
 #[test]
 fn members_without_their_data_join_again() {
     let folder = Folder::new("repairs");
-    let mut members = started_cluster(&folder, 3);
+    let mut members = started_cluster(&folder, 3, &[]);
     retry(&members[0], &["put", "k", "v"]);
 
     members[2].kill();
@@ -87,7 +80,7 @@ fn members_without_their_data_join_again() {
 #[test]
 fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
     let folder = Folder::new("forced");
-    let mut members = started_cluster(&folder, 3);
+    let mut members = started_cluster(&folder, 3, &[]);
     retry(&members[0], &["put", "k", "v"]);
     members.iter_mut().for_each(Member::kill);
 

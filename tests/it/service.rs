@@ -1,4 +1,4 @@
-//! The life of the process: messages to systemd, log lines, signals and exit codes. A datagram socket stands in for systemd.
+//! The process from start to end: messages to systemd, log lines, signals and exit codes. A datagram socket stands in for systemd.
 use crate::support::{Folder, Member, alone, cluster, started};
 use std::{
     os::{
@@ -112,7 +112,7 @@ fn a_signal_ends_a_start_that_blocks() {
 
 #[test]
 fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
-    let folder = Folder::new("life");
+    let folder = Folder::new("run");
     let mut members = cluster(&folder, 3);
     members.iter_mut().for_each(|member| member.flag("--log-level=debug"));
     for round in 0..2 {
@@ -124,11 +124,11 @@ fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
             let log = member.log_text();
             let all = lines(&log);
             let start = all.iter().rposition(|line| line["msg"] == "Running: ").unwrap();
-            let life = &all[start..];
-            for line in life {
+            let run = &all[start..];
+            for line in run {
                 assert!(["debug", "info", "warn"].contains(&line["level"].as_str().unwrap()), "{line}");
             }
-            let mut rest = life.iter();
+            let mut rest = run.iter();
             for wanted in [
                 "configuring peer listeners",
                 "configuring client listeners",
@@ -143,11 +143,11 @@ fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
                 assert!(rest.any(|line| line["msg"] == wanted), "{wanted} is missing or too early: {log}");
             }
             for wanted in ["notifying init daemon", "successfully notified init daemon"] {
-                assert!(life.iter().any(|line| line["msg"] == wanted), "{wanted}: {log}");
+                assert!(run.iter().any(|line| line["msg"] == wanted), "{wanted}: {log}");
             }
             let elected =
                 |line: &serde_json::Value| line["msg"].as_str().unwrap().contains(" elected leader ");
-            assert!(life.iter().any(elected), "{log}");
+            assert!(run.iter().any(elected), "{log}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One real member, used through etcdctl.
 
-use crate::support::{Folder, Member, started};
+use crate::support::{Folder, Member, etcdctl_command, started};
 use std::{
     io::{BufRead, BufReader},
     process::{Command, Stdio},
@@ -60,10 +60,8 @@ fn writes_survive_kill_9_and_a_shutdown() {
 fn a_watch_from_an_old_revision_prints_old_and_new_events() {
     let (_folder, member) = one("watch");
     session(&member, &["put", "/w/a", "1"], "OK\n");
-    let mut watch = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
+    let mut watch = etcdctl_command()
         .args([&format!("--endpoints={}", member.client), "watch", "--prefix", "/w/", "--rev", "2"])
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

@@ -1,10 +1,9 @@
 //! Members with Unix sockets.
-use crate::support::{Folder, alone, cluster};
+use crate::support::{self, Folder, alone, cluster, stdout_of};
 use std::{
     io::{Read as _, Write as _},
     os::unix::net::UnixStream,
     path::Path,
-    process::{Command, Stdio},
 };
 
 fn get(socket: &Path, path: &str) -> String {
@@ -16,11 +15,7 @@ fn get(socket: &Path, path: &str) -> String {
 }
 
 fn etcdctl(socket: &Path, args: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.env_clear().arg(format!("--endpoints=unix://{}", socket.display())).args(args);
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    stdout_of(support::etcdctl(&format!("unix://{}", socket.display()), args))
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! A member that requires client certificates.
-use crate::support::{Folder, Member, alone};
+use crate::support::{Folder, Member, alone, etcdctl_command};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
@@ -8,7 +8,7 @@ use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
     path::Path,
-    process::{Command, Output, Stdio},
+    process::Output,
 };
 
 /// Writes `ca.crt`, and certificate and key of the server and of each user.
@@ -52,15 +52,13 @@ fn secured(folder: &Folder, users: &[&str]) -> Member {
 
 fn etcdctl(folder: &Folder, member: &Member, user: &str, args: &[&str]) -> Output {
     let file = |name: &str| folder.path().join(name).display().to_string();
-    Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
+    etcdctl_command()
         .arg(format!("--endpoints=https://{}", member.client))
         .arg(format!("--cacert={}", file("ca.crt")))
         .arg(format!("--cert={}", file(&format!("{user}.crt"))))
         .arg(format!("--key={}", file(&format!("{user}.key"))))
         .arg("--command-timeout=30s")
         .args(args)
-        .stdin(Stdio::null())
         .output()
         .unwrap()
 }

@@ -239,15 +239,16 @@ impl Member {
     }
 }
 
+/// etcdctl without environment and input.
+pub fn etcdctl_command() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    command.env_clear().stdin(Stdio::null());
+    command
+}
+
 /// Runs etcdctl.
 pub fn etcdctl(endpoints: &str, args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
-        .arg(format!("--endpoints={endpoints}"))
-        .args(args)
-        .stdin(Stdio::null())
-        .output()
-        .unwrap()
+    etcdctl_command().arg(format!("--endpoints={endpoints}")).args(args).output().unwrap()
 }
 
 impl Drop for Member {
@@ -373,15 +374,15 @@ pub fn alone(folder: &Folder) -> Member {
 
 /// The only member of a new cluster, started with additional flags and healthy.
 pub fn started(folder: &Folder, flags: &[&str]) -> Member {
-    let mut member = alone(folder);
-    flags.iter().for_each(|flag| member.flag(flag));
-    member.start_healthy();
-    member
+    started_cluster(folder, 1, flags).remove(0)
 }
 
-/// The members of a new cluster, started and healthy.
-pub fn started_cluster(folder: &Folder, count: usize) -> Vec<Member> {
+/// The members of a new cluster, started with additional flags and healthy.
+pub fn started_cluster(folder: &Folder, count: usize, flags: &[&str]) -> Vec<Member> {
     let mut members = cluster(folder, count);
+    for member in &mut members {
+        flags.iter().for_each(|flag| member.flag(flag));
+    }
     load::start(&mut members);
     members
 }
@@ -425,4 +426,10 @@ pub fn hash_kv(member: &Member) -> (u64, u64, i64) {
         hash["header"]["revision"].as_u64().unwrap(),
         hash["compact_revision"].as_i64().unwrap(),
     )
+}
+
+/// Exit code, standard output and standard error.
+pub fn texts(output: Output) -> (Option<i32>, String, String) {
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (output.status.code(), text(output.stdout), text(output.stderr))
 }
