@@ -153,7 +153,7 @@ impl Table {
         self.revision += 1;
     }
 
-    /// Called by a seeded bug: the last change counts as if it had been replayed twice.
+    /// For `SeededBug::AuthNotReplayedEqually`: the last change counts as if it had been replayed twice.
     pub fn count_last_change_again(&mut self) {
         if self.is_enabled {
             self.raise_revision();

@@ -11,7 +11,6 @@ pub mod compact;
 pub mod delete;
 mod overlap;
 pub mod put;
-mod rules;
 pub mod txn;
 
 #[cfg(test)]

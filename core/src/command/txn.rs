@@ -1,8 +1,8 @@
 //! Txn: evaluates the compares, checks every operation of the chosen branch, then executes them in order.
-use super::{delete, put, rules};
+use super::{delete, put};
 use crate::{
-    ClientError, KeyRange, lease,
-    query::{Plan, Step, header, range_in},
+    ClientError, KeyRange, SeededBug, lease,
+    query::{Plan, Step, header, range_in, readable_in_txn},
     store::{Change, Store, Write},
 };
 use alloc::vec::Vec;
@@ -21,8 +21,11 @@ pub fn apply(
     let mut write = store.begin();
     let responses = execute(&mut write, leases, &plan);
     let response = TxnResponse { header: header(write.revision()), succeeded: plan.succeeded, responses };
-    let changes = write.finish();
-    Ok((response, rules::events(store, changes)))
+    let mut changes = write.finish();
+    if store.bugs.has(SeededBug::DupOrGhostEvent) && changes.len() > 1 {
+        changes.extend(changes.last().cloned());
+    }
+    Ok((response, changes))
 }
 
 /// `deleted` collects the ranges that earlier operations delete.
@@ -35,7 +38,12 @@ fn check(
     let keyspace = store.keyspace();
     for step in &plan.steps {
         match step {
-            Step::Range(request) => rules::is_readable(store, request.revision)?,
+            // The bug lets the outcome depend on how far this member has removed compacted records.
+            Step::Range(request)
+                if store.bugs.has(SeededBug::TxnRangeAtCompactedRev)
+                    && (store.compacted_physically()..keyspace.compact_revision())
+                        .contains(&request.revision) => {}
+            Step::Range(request) => readable_in_txn(keyspace, request.revision)?,
             Step::Put(request) => {
                 put::lease_exists(leases, request)?;
                 put::key_exists(keyspace, request)?;

@@ -4,8 +4,8 @@
 //! through the log now and then (etcd's lease checkpoints); a new leader counts down from that, or from the granted
 //! time, plus an election timeout for the time without a leader. So a lease may live longer than granted, never
 //! shorter.
-use super::{rules::Rules, schedule::Schedule};
-use crate::{Limits, Moment, SeededBugs, Span};
+use super::schedule::Schedule;
+use crate::{Limits, Moment, SeededBug, SeededBugs, Span};
 use alloc::{collections::BTreeMap, vec::Vec};
 use detcd_proto::etcdserverpb::LeaseCheckpoint;
 
@@ -29,7 +29,7 @@ pub struct Deadlines {
     /// For each lease the last checkpoint request that is not applied yet.
     checkpointing: BTreeMap<i64, u64>,
     limits: Limits,
-    rules: Rules,
+    bugs: SeededBugs,
 }
 
 impl Deadlines {
@@ -59,8 +59,7 @@ impl Deadlines {
         if ends.len() >= limits.leases_spread {
             spread(&mut ends);
         }
-        let mut deadlines =
-            Deadlines { checkpoint_every, limits, rules: Rules(bugs), ..Deadlines::default() };
+        let mut deadlines = Deadlines { checkpoint_every, limits, bugs, ..Deadlines::default() };
         for (end, lease) in ends {
             deadlines.set(now, lease, end);
         }
@@ -124,7 +123,7 @@ impl Deadlines {
             && let Some(lease) = self.expiries.due(now)
         {
             batch.push(lease);
-            self.expiries.set(lease, self.rules.next_revocation(now + retry));
+            self.revoke_again(lease, now + retry);
         }
         if batch.len() == self.limits.lease_revocations {
             self.not_before = now + Span::millis(batch.len() as u64);
@@ -134,7 +133,12 @@ impl Deadlines {
 
     /// The revocation could not be proposed; it is tried again soon.
     pub fn refused(&mut self, now: Moment, lease: i64) {
-        self.expiries.set(lease, self.rules.next_revocation(now + REFUSED_PAUSE));
+        self.revoke_again(lease, now + REFUSED_PAUSE);
+    }
+
+    fn revoke_again(&mut self, lease: i64, at: Moment) {
+        self.expiries
+            .set(lease, if self.bugs.has(SeededBug::ExpiredNotRevoked) { Moment(u64::MAX) } else { at });
     }
 
     /// The leases whose remaining time is to be noted now, at most a batch; in seconds, rounded up.
@@ -210,7 +214,7 @@ fn spread(ends: &mut [(Moment, i64)]) {
 }
 
 crate::saved::saved!(struct Deadlines {
-    ends, expiries, not_before, checkpoint_every, checkpoints, checkpoints_not_before, checkpointing, limits, rules
+    ends, expiries, not_before, checkpoint_every, checkpoints, checkpoints_not_before, checkpointing, limits, bugs
 });
 
 #[cfg(test)]
@@ -271,7 +275,7 @@ mod tests {
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn expired_not_revoked_returns_a_lease_once() {
-        let bugs = SeededBugs::only(crate::SeededBug::ExpiredNotRevoked);
+        let bugs = SeededBugs::only(SeededBug::ExpiredNotRevoked);
         let mut deadlines = Deadlines::promote(at(0), [(5, 10)].into_iter(), Span::ZERO, NEVER, bugs);
         assert_eq!(deadlines.expired(at(10), RETRY), [5]);
         deadlines.refused(at(11), 5);

@@ -3,7 +3,6 @@
 //! `table` is the replicated part and knows no time. `deadlines` counts down, on the leader only, and hands out expired
 //! leases ([`Deadlines::expired`]); `replica::lease` proposes to revoke them.
 mod deadlines;
-mod rules;
 mod schedule;
 mod table;
 

@@ -1,7 +1,6 @@
 //! The replicated part of leases: which exist, their granted time, and their keys. It knows no current time.
-use super::rules::Rules;
 use crate::{
-    SeededBugs,
+    SeededBug, SeededBugs,
     store::tree::{Counted, Iter, Tree},
 };
 use alloc::vec::Vec;
@@ -34,7 +33,7 @@ impl Lease {
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     leases: Tree<i64, Lease>,
-    rules: Rules,
+    bugs: SeededBugs,
 }
 
 impl Table {
@@ -43,7 +42,7 @@ impl Table {
     }
 
     pub fn with_bugs(bugs: SeededBugs) -> Table {
-        Table { rules: Rules(bugs), ..Table::default() }
+        Table { bugs, ..Table::default() }
     }
 
     /// Adds a stored lease, without its keys.
@@ -119,7 +118,7 @@ impl Table {
 
     /// A put moved the key from one lease to another, or to none. Only the lease of the last put deletes the key.
     pub fn reattach(&mut self, from: i64, to: i64, key: &[u8]) {
-        if from != to && from != 0 && self.rules.detaches_from_old_lease() {
+        if from != to && from != 0 && !self.bugs.has(SeededBug::ReattachWrongDelete) {
             self.detach(from, key);
         }
         // The old version may name a lease that no longer exists.
@@ -135,7 +134,7 @@ impl Table {
 }
 
 crate::saved::saved!(struct Lease { ttl, remaining_ttl, keys });
-crate::saved::saved!(struct Table { leases, rules });
+crate::saved::saved!(struct Table { leases, bugs });
 
 #[cfg(test)]
 mod tests {
@@ -162,6 +161,6 @@ mod tests {
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn reattach_wrong_delete_leaves_the_key_with_both_leases() {
-        assert_eq!(moved(SeededBugs::only(crate::SeededBug::ReattachWrongDelete)), [1, 2]);
+        assert_eq!(moved(SeededBugs::only(SeededBug::ReattachWrongDelete)), [1, 2]);
     }
 }

@@ -1,7 +1,6 @@
 //! Evaluates the compares of a transaction.
-use super::rules;
 use crate::{
-    KeyRange, SeededBugs,
+    KeyRange, SeededBug, SeededBugs,
     store::{Keyspace, Record},
 };
 use core::cmp::Ordering;
@@ -19,7 +18,10 @@ pub(super) fn holds(keyspace: &Keyspace, guard: &Compare, bugs: SeededBugs) -> b
         // value.
         return guard.target != CompareTarget::Value as i32 && holds_for(guard, None);
     }
-    rules::compared(bugs, pairs).all(|pair| holds_for(guard, Some(pair)))
+    if bugs.has(SeededBug::RangeCompareOneKey) {
+        return holds_for(guard, pairs.next());
+    }
+    pairs.all(|pair| holds_for(guard, Some(pair)))
 }
 
 fn holds_for(guard: &Compare, pair: Option<&Record>) -> bool {

@@ -10,7 +10,6 @@ mod hash;
 mod pieces;
 mod plan;
 mod range;
-mod rules;
 #[cfg(test)]
 mod testing;
 mod txn;

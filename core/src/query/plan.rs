@@ -1,6 +1,6 @@
 //! A transaction after its compares were evaluated: the operations to execute.
-use super::{compare, rules};
-use crate::{ClientError, SeededBugs, store::Keyspace};
+use super::compare;
+use crate::{ClientError, SeededBug, SeededBugs, store::Keyspace};
 use alloc::vec::Vec;
 use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op::Request,
@@ -35,7 +35,8 @@ impl<'a> Plan<'a> {
         parent: Option<bool>,
     ) -> Plan<'a> {
         let holds = request.compare.iter().all(|guard| compare::holds(keyspace, guard, bugs));
-        let succeeded = rules::verdict(bugs, holds, parent);
+        let succeeded =
+            if bugs.has(SeededBug::NestedTxnParentVerdict) { parent.unwrap_or(holds) } else { holds };
         let branch = if succeeded { &request.success } else { &request.failure };
         let step = |op: &'a RequestOp| match &op.request {
             Some(Request::RequestRange(range)) => Step::Range(range),

@@ -1,6 +1,6 @@
 //! Campaigns: the pre-vote, the election, and the counting of votes. Raft 5.2; pre-votes: Ongaro's thesis 9.6.
 use super::{Ballot, Raft, Role, message, quorum::VoteResult, trace::Point};
-use crate::{MemberId, Moment, Note};
+use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use detcd_proto::raftpb::{Message, MessageType};
@@ -94,7 +94,7 @@ impl Raft {
         let is_for_this_campaign = match &self.role {
             // A granted pre-vote has the term it is for, a rejected one the voter's own.
             Role::PreCandidate(_) => {
-                let is_term = self.settings.rules.grants_this_pre_vote(m.term == self.ballot.term + 1);
+                let is_term = m.term == self.ballot.term + 1 || self.bugs.has(SeededBug::PrevoteLocalTerm);
                 is_pre_vote && (m.reject || is_term)
             }
             Role::Candidate(_) => !is_pre_vote,
@@ -116,7 +116,11 @@ impl Raft {
     fn count_vote(&mut self, now: Moment, voter: MemberId, granted: bool) {
         let (Role::PreCandidate(candidate) | Role::Candidate(candidate)) = &mut self.role else { return };
         let votes = &mut candidate.votes;
-        let voter = self.settings.rules.counted_voter(voter, self.id, &self.membership, votes);
+        if self.bugs.has(SeededBug::DupVotes) && voter != self.id && votes.contains_key(&voter) {
+            // The second answer of a voter counts for one that has not answered.
+            let silent = self.membership.all_voters().into_iter().find(|member| !votes.contains_key(member));
+            votes.extend(silent.map(|silent| (silent, granted)));
+        }
         votes.entry(voter).or_insert(granted);
         match self.membership.tally(|member| votes.get(&member).copied()) {
             VoteResult::Pending => {}

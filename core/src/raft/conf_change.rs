@@ -1,7 +1,7 @@
 //! Membership changes: whether a leader may propose one, and [`Raft::apply_conf_change`], where a committed one takes
 //! effect. Raft 6 and Ongaro's thesis 4; `membership` computes the next configuration.
 use super::{Membership, Progress, Raft, Role, membership, trace::Point};
-use crate::{ClientError, Moment, Note};
+use crate::{ClientError, Moment, Note, SeededBug};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChange, ConfChangeV2, ConfState, Entry, EntryType},
@@ -58,7 +58,12 @@ impl Raft {
             Ok(next) => self.change_membership(now, next),
             Err(reason) => self.refuse(self.id, reason),
         }
-        self.keep_refused_change_pending(change);
+        if self.bugs.has(SeededBug::PendingConfStuck)
+            && let Role::Leader(leader) = &mut self.role
+            && change.changes.iter().any(|single| single.node_id == 0)
+        {
+            leader.pending_conf_index = u64::MAX;
+        }
         self.membership.conf_state()
     }
 
@@ -83,17 +88,18 @@ impl Raft {
     }
 
     fn adapt_role(&mut self, now: Moment) {
-        let (last, rules) = (self.log.last_index(), self.settings.rules);
+        let last = self.log.last_index();
         let may_campaign = self.may_campaign();
         match &mut self.role {
             Role::Leader(leader) => {
                 let (membership, id) = (&self.membership, self.id);
                 let others = membership.all().into_iter().filter(|member| *member != id);
                 // A new member had no chance to be heard yet: the next quorum check must not miss it.
-                leader.progress.set_members(others, || Progress::new(last, rules.counts_as_heard()));
+                let is_active = !self.bugs.has(SeededBug::RecentActiveUnset);
+                leader.progress.set_members(others, || Progress::new(last, is_active));
                 let is_target_lost =
                     leader.transfer.as_ref().is_some_and(|transfer| !membership.is_voter(transfer.to));
-                if rules.aborts_transfer(is_target_lost) {
+                if is_target_lost && !self.bugs.has(SeededBug::TransferNeverAborts) {
                     self.abort_transfer();
                 }
             }

@@ -7,8 +7,8 @@
 //!   message is dropped: it spoke for a member of an earlier term.
 //! * `durable` is an index that is cut back whenever the log is. A write that finishes after its entries were
 //!   replaced therefore counts only for those that still stand.
-use super::{Ballot, Log, rules::Rules};
-use crate::Moment;
+use super::{Ballot, Log};
+use crate::{Moment, SeededBug, SeededBugs};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, HardState, Message, SnapshotMetadata};
 
@@ -27,7 +27,7 @@ pub struct Write {
 
 #[derive(Clone, Debug)]
 pub struct Durability {
-    rules: Rules,
+    bugs: SeededBugs,
     /// The log is durable up to here.
     durable: u64,
     /// The log was written up to here; at least `durable`.
@@ -54,9 +54,9 @@ struct InFlight {
 
 impl Durability {
     /// A term that only the log proves is not durable.
-    pub fn recovered(rules: Rules, last_index: u64, ballot: Ballot, commit: u64) -> Durability {
+    pub fn recovered(bugs: SeededBugs, last_index: u64, ballot: Ballot, commit: u64) -> Durability {
         Durability {
-            rules,
+            bugs,
             durable: last_index,
             written: last_index,
             ballot_durable: ballot,
@@ -83,8 +83,10 @@ impl Durability {
     pub fn truncated(&mut self, last_kept: u64) {
         self.durable = self.durable.min(last_kept);
         self.written = self.written.min(last_kept);
-        let rules = self.rules;
-        if let Some(write) = self.in_flight.as_mut().filter(|_| rules.forgets_replaced_entries()) {
+        // A write that ends after its entries were replaced must not count for their replacements.
+        if let Some(write) = &mut self.in_flight
+            && !self.bugs.has(SeededBug::AsyncAppendAba)
+        {
             write.upto = write.upto.min(last_kept);
         }
     }
@@ -103,7 +105,7 @@ impl Durability {
     }
 
     pub fn ballot_is_durable(&self, ballot: Ballot) -> bool {
-        self.rules.is_ballot_durable(self.ballot_durable == ballot)
+        self.ballot_durable == ballot || self.bugs.has(SeededBug::VoteNoSync)
     }
 
     /// Keeps a message until term and vote are durable.
@@ -142,8 +144,7 @@ impl Durability {
         if self.in_flight.is_some() {
             return None;
         }
-        let writes_votes = self.rules.writes_votes();
-        let ballot_news = ballot != self.ballot_written && writes_votes;
+        let ballot_news = ballot != self.ballot_written && !self.bugs.has(SeededBug::VoteNoSync);
         let restoring = self.restoring();
         // Entries beside the snapshot would follow a gap if a torn write lost the hard state.
         let upto = restoring.unwrap_or(log.last_index());
@@ -156,7 +157,7 @@ impl Durability {
         }
         let hard_state = (ballot_news || commit_news || restoring.is_some()).then(|| HardState {
             term: ballot.term,
-            vote: if writes_votes { ballot.vote.unwrap_or_default().0 } else { 0 },
+            vote: if self.bugs.has(SeededBug::VoteNoSync) { 0 } else { ballot.vote.unwrap_or_default().0 },
             commit,
         });
         self.written = upto;
@@ -175,14 +176,14 @@ impl Durability {
     }
 
     pub fn check(&self, log: &Log) {
-        let is_exact = self.rules.forgets_replaced_entries();
-        assert!(!is_exact || self.durable <= self.written, "durable before it was written");
+        let is_written = self.durable <= self.written || self.bugs.has(SeededBug::AsyncAppendAba);
+        assert!(is_written, "durable before it was written");
         assert!(self.written <= log.last_index(), "written beyond the log");
     }
 }
 
 crate::saved::saved!(struct Durability {
-    rules, durable, written, ballot_durable, ballot_written, commit_written, restored, owes_commit, in_flight, writes,
+    bugs, durable, written, ballot_durable, ballot_written, commit_written, restored, owes_commit, in_flight, writes,
     held
 });
 crate::saved::saved!(struct InFlight { since, upto, ballot });

@@ -1,7 +1,7 @@
 //! Following: `handle_append` takes entries and moves the commit index, and `settle_follower` acknowledges no more
 //! than the disk holds. Raft 5.3.
 use super::{Ballot, Raft, Role, message, trace::Point};
-use crate::{MemberId, Moment, Note};
+use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
@@ -61,8 +61,9 @@ impl Raft {
             // A late message: committed entries equal the leader's.
             return self.match_up_to(self.commit, self.commit);
         }
-        let rules = self.settings.rules;
-        if !rules.matches(self.log.term(index) == Some(log_term), log_term) {
+        let matches = self.log.term(index) == Some(log_term)
+            || (self.bugs.has(SeededBug::CompactedTermZero) && log_term == 0);
+        if !matches {
             let (hint, hint_term) = self.log.last_possible_match(index, log_term);
             // Up to the commit index the logs agree, whatever the terms say.
             let (reject_hint, log_term) = if hint < self.commit {
@@ -79,7 +80,7 @@ impl Raft {
             });
         }
         let last_new = index + entries.len() as u64;
-        if rules.truncates_before_append() {
+        if self.bugs.has(SeededBug::TruncateAlways) {
             self.cut_back(index);
         }
         self.store(entries);
@@ -99,7 +100,7 @@ impl Raft {
         let kept = |entry| if is_one_of_many { with_own_data(entry) } else { entry };
         for entry in entries {
             match self.log.term(entry.index) {
-                Some(term) if self.settings.rules.is_same_entry(term == entry.term) => {}
+                Some(term) if term == entry.term || self.bugs.has(SeededBug::ConflictingTailKept) => {}
                 Some(_) => {
                     assert!(entry.index > self.commit, "a committed entry conflicts with the leader's");
                     self.cut_back(entry.index - 1);
@@ -145,9 +146,12 @@ impl Raft {
             follower.forward.clear();
             return;
         };
-        let rules = self.settings.rules;
-        let durable = rules.durable_to_acknowledge(self.durability.durable(), self.log.last_index());
-        let index = rules.matched_to_acknowledge(follower.matched).min(durable);
+        let mut durable = self.durability.durable();
+        if self.bugs.has(SeededBug::AckBeforeSync) {
+            durable = self.log.last_index();
+        }
+        let index =
+            if self.bugs.has(SeededBug::AckBeyondMatch) { durable } else { follower.matched.min(durable) };
         let answers = follower.owed.is_some_and(|owed| index >= owed);
         let forward = core::mem::take(&mut follower.forward);
         if answers || index > follower.acked {

@@ -3,7 +3,7 @@
 use super::{
     Peers, Progress, Raft, Role, message, read_index::ReadRounds, snapshot, trace::Point, transfer::Transfer,
 };
-use crate::{ClientError, MemberId, Moment, Note};
+use crate::{ClientError, MemberId, Moment, Note, SeededBug};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
@@ -50,7 +50,7 @@ impl Raft {
             first_index,
             // Not before an entry of this term is committed: two leaders in turn could otherwise each change one
             // member and end with quorums that do not meet.
-            pending_conf_index: self.settings.rules.conf_changes_from(first_index),
+            pending_conf_index: if self.bugs.has(SeededBug::ConfchangeBeforeNoop) { 0 } else { first_index },
             heartbeat_due: now + self.settings.heartbeat_interval,
             quorum_check_due: now + self.settings.election_timeout,
             read_rounds: ReadRounds::default(),
@@ -73,7 +73,8 @@ impl Raft {
 
     pub(super) fn propose_as_leader(&mut self, entry: Entry) -> Result<(), ClientError> {
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NoLeader) };
-        let committed = self.settings.rules.uncommitted_after(self.commit, leader.first_index);
+        let committed =
+            if self.bugs.has(SeededBug::UncommittedSizeLeak) { leader.first_index } else { self.commit };
         let uncommitted = self.log.cost_between(committed, self.log.last_index());
         let bytes = entry.data.as_ref().map_or(0, |data| data.len() as u64);
         let is_too_much =
@@ -120,7 +121,7 @@ impl Raft {
         let is_active = |member| progress.get(member).is_some_and(|peer| peer.active);
         let others_suffice = self.membership.has_quorum(is_active);
         let hears_quorum = self.membership.has_quorum(|member| member == self.id || is_active(member));
-        if !self.settings.rules.hears_quorum(hears_quorum) {
+        if !hears_quorum && !self.bugs.has(SeededBug::NoCheckQuorumAsym) {
             self.notes.push(Note::QuorumLost { term: self.ballot.term });
             return self.become_follower(now, self.ballot.term, None);
         }
@@ -151,7 +152,9 @@ impl Raft {
         for member in to {
             let Role::Leader(leader) = &self.role else { return };
             let Some(progress) = leader.progress.get(*member) else { continue };
-            let commit = self.commit.min(self.settings.rules.known_to_match(progress.acked));
+            // Beyond what the member has acknowledged, its log may differ from this one.
+            let matching = if self.bugs.has(SeededBug::CommitNotClamped) { u64::MAX } else { progress.acked };
+            let commit = self.commit.min(matching);
             let context = context.clone();
             self.send(Message { commit, context, ..message::to(MessageType::MsgHeartbeat, *member) });
         }
@@ -162,7 +165,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
         progress.active = true;
-        if self.settings.rules.is_rejection(m.reject) {
+        if m.reject && !self.bugs.has(SeededBug::NackAsAck) {
             // A hint without a term lies below that member's base.
             let try_at = if m.log_term > 0 {
                 self.log.last_possible_match(m.reject_hint, m.log_term).0
@@ -173,17 +176,18 @@ impl Raft {
         } else if m.index > last {
             self.refuse(from, "it acknowledges what this leader never sent");
         } else {
-            progress.acknowledged(m.index, base, self.settings.rules);
+            progress.acknowledged(m.index, base, self.bugs);
             self.finish_transfer_when_ready();
         }
     }
 
     pub(super) fn handle_heartbeat_response(&mut self, from: MemberId, m: &Message) {
-        let (last, rules) = (self.log.last_index(), self.settings.rules);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
-        progress.active |= rules.counts_as_heard();
-        progress.answered_heartbeat(last, rules);
+        if !self.bugs.has(SeededBug::RecentActiveUnset) {
+            progress.active = true;
+        }
+        progress.answered_heartbeat(self.log.last_index(), self.bugs);
         let round = m.context.as_ref().and_then(|context| message::round_of(context, self.ballot.term));
         if let Some(round) = round.filter(|round| leader.read_rounds.was_opened(*round)) {
             progress.confirmed_round = progress.confirmed_round.max(round);
@@ -204,20 +208,26 @@ impl Raft {
         if self.commit == self.log.last_index() {
             return;
         }
-        let rules = self.settings.rules;
         let own = self.own_durable();
         let reached = self.membership.reached(|member| {
             if member == self.id { own } else { leader.progress.get(member).map_or(0, |peer| peer.matched) }
         });
-        let reached = rules.reached_by_quorum(reached, own);
+        let reached = if self.bugs.has(SeededBug::CommitWithoutMajority) { own } else { reached };
         if reached <= self.commit {
             return;
         }
         let is_of_this_term = self.log.term(reached) == Some(self.ballot.term);
-        if rules.may_commit_by_counting(is_of_this_term) {
+        if is_of_this_term || self.bugs.has(SeededBug::CommitOldTerm) {
             self.commit = reached;
             self.trace(|| Point::Committed);
         }
+    }
+
+    /// The index up to which this member's own log counts in a quorum, and may be applied: as far as it is durable.
+    pub(super) fn own_durable(&self) -> u64 {
+        let skips_disk = self.bugs.has(SeededBug::LeaderAckBeforeSync)
+            || (self.bugs.has(SeededBug::SingleVoterReplyFirst) && self.membership.is_sole_voter(self.id));
+        if skips_disk && self.is_leader() { self.log.last_index() } else { self.durability.durable() }
     }
 
     /// Sends each member the entries it lacks, or a snapshot if the log no longer has them: one message for everything

@@ -3,7 +3,7 @@
 //! It may have acknowledged them. With its vote a majority could elect a leader that lacks committed entries, so it does
 //! not vote until a leader has sent it as many again.
 use super::Raft;
-use crate::Note;
+use crate::{Note, SeededBug};
 
 impl Raft {
     /// Notices that the log ends before `commit`, which this member knew to be committed or has acknowledged.
@@ -15,7 +15,7 @@ impl Raft {
         if commit > self.lost {
             self.notes.push(Note::LogTailLost { commit, last_index });
         }
-        if self.settings.rules.lost_tail_bars_votes() {
+        if !self.bugs.has(SeededBug::LostTailStillVotes) {
             (self.lost, self.lost_commit) = (self.lost.max(commit), commit);
         }
     }

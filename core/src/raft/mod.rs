@@ -36,7 +36,6 @@ mod peers;
 mod progress;
 mod quorum;
 mod read_index;
-mod rules;
 mod saved;
 mod snapshot;
 mod status;
@@ -51,7 +50,7 @@ pub use progress::Mode;
 pub use status::{PeerStatus, RoleKind, Status};
 pub use vote::Ballot;
 
-use crate::{ClientError, MemberId, Moment, Note, Rng, SeededBugs, Span};
+use crate::{ClientError, MemberId, Moment, Note, Rng, SeededBug, SeededBugs, Span};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use bytes::Bytes;
 use candidate::Candidate;
@@ -63,7 +62,6 @@ use log::Log;
 use membership::Membership;
 use peers::Peers;
 use progress::Progress;
-use rules::Rules;
 use trace::Point;
 
 /// The durable past of a member, and its settings.
@@ -101,7 +99,6 @@ struct Settings {
     pre_vote: bool,
     limits: progress::Limits,
     max_uncommitted_bytes: u64,
-    rules: Rules,
 }
 
 #[derive(Clone, Debug)]
@@ -116,6 +113,7 @@ enum Role {
 pub struct Raft {
     id: MemberId,
     settings: Settings,
+    bugs: SeededBugs,
     rng: Rng,
     ballot: Ballot,
     log: Log,
@@ -158,7 +156,6 @@ impl Raft {
         let hard_state = setup.hard_state;
         let recovered = Ballot { term: hard_state.term, vote: some_member(hard_state.vote) };
         let commit = hard_state.commit.min(log.last_index()).max(setup.base.0).max(setup.applied);
-        let rules = Rules(setup.bugs);
         let mut raft = Raft {
             id: setup.id,
             settings: Settings {
@@ -168,14 +165,14 @@ impl Raft {
                 limits: progress::Limits {
                     message_bytes: setup.max_message_bytes as u64,
                     inflight_messages: setup.max_inflight_messages.max(1),
-                    rules,
+                    bugs: setup.bugs,
                 },
                 max_uncommitted_bytes: setup.max_uncommitted_bytes,
-                rules,
             },
+            bugs: setup.bugs,
             rng: setup.rng,
             ballot: recovered,
-            durability: Durability::recovered(rules, log.last_index(), recovered, hard_state.commit),
+            durability: Durability::recovered(setup.bugs, log.last_index(), recovered, hard_state.commit),
             commit,
             lost: 0,
             lost_commit: 0,
@@ -237,7 +234,7 @@ impl Raft {
     }
 
     fn handle(&mut self, now: Moment, from: MemberId, m: Box<Message>) {
-        if self.settings.rules.is_misaddressed(m.to != self.id.0) {
+        if m.to != self.id.0 && !self.bugs.has(SeededBug::AcceptForeignMemberMsg) {
             return self.refuse(from, "it is addressed to another member");
         }
         let Ok(kind) = MessageType::try_from(m.r#type) else {
@@ -283,7 +280,7 @@ impl Raft {
                 T::MsgHeartbeat | T::MsgApp => self.send(message::to(T::MsgAppResp, from)),
                 // A candidate of an earlier term must catch up, or its campaigns stay behind for ever.
                 T::MsgVote => self.reject_vote(from, T::MsgVoteResp),
-                T::MsgPreVote if self.settings.rules.rejects_old_pre_votes() => {
+                T::MsgPreVote if !self.bugs.has(SeededBug::PrevoteLocalTerm) => {
                     self.reject_vote(from, T::MsgPreVoteResp);
                 }
                 _ => {}
@@ -411,7 +408,7 @@ impl Raft {
         // Never a commit index beyond the log that this write leaves on the disk, unless the log was lost: the next
         // start must know of that too.
         let last_index = self.durability.restoring().unwrap_or(self.log.last_index());
-        let lost_commit = self.settings.rules.lost_commit_to_write(self.lost_commit);
+        let lost_commit = if self.bugs.has(SeededBug::VotePromiseForgotten) { 0 } else { self.lost_commit };
         let commit = self.commit.min(last_index).max(lost_commit);
         let write = self.durability.take_write(self.settled, &self.log, self.ballot, commit, tells_commit)?;
         self.trace(|| Point::Writing(Box::new(write.clone())));
@@ -484,7 +481,7 @@ impl Raft {
         let upto = self.log.conf_change_after(self.applying).map_or(ready, |change| change.min(ready));
         let entries = self.log.slice(self.applying + 1, upto, max_bytes as u64);
         if let Some(last) = entries.last() {
-            self.applying = self.settings.rules.last_handed_out(last.index, upto);
+            self.applying = if self.bugs.has(SeededBug::PaginationLosesCommits) { upto } else { last.index };
             self.conf_change_open = last.r#type != EntryType::EntryNormal as i32;
         }
         entries

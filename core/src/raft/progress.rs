@@ -3,8 +3,8 @@
 //! The leader probes, one message at a time, until it finds where both logs agree. Then it replicates: it sends ahead
 //! without waiting, up to a window. A member that needs entries that the log no longer has is sent a snapshot, and
 //! probed behind it.
-use super::{Log, message, rules::Rules};
-use crate::MemberId;
+use super::{Log, message};
+use crate::{MemberId, SeededBug, SeededBugs};
 use alloc::collections::VecDeque;
 use detcd_proto::raftpb::{Message, MessageType};
 
@@ -56,7 +56,7 @@ pub enum Mode {
 pub struct Limits {
     pub message_bytes: u64,
     pub inflight_messages: usize,
-    pub rules: Rules,
+    pub bugs: SeededBugs,
 }
 
 impl Progress {
@@ -84,7 +84,7 @@ impl Progress {
     }
 
     /// The member's log is durable up to `index`; the leader's log goes back to `base`.
-    pub fn acknowledged(&mut self, index: u64, base: u64, rules: Rules) {
+    pub fn acknowledged(&mut self, index: u64, base: u64, bugs: SeededBugs) {
         if self.doubted {
             return;
         }
@@ -101,7 +101,8 @@ impl Progress {
         match self.mode {
             Mode::Replicate => {
                 let covered = self.inflight.partition_point(|last| *last <= index);
-                self.inflight.drain(..rules.freed_slots(covered));
+                let freed = if bugs.has(SeededBug::WindowFreesOneSlot) { covered.min(1) } else { covered };
+                self.inflight.drain(..freed);
             }
             Mode::Probe { .. } if found => self.enter_replicate(),
             Mode::Probe { .. } => {}
@@ -143,10 +144,10 @@ impl Progress {
     }
 
     /// The member is alive: a lost probe must not keep it waiting for ever.
-    pub fn answered_heartbeat(&mut self, last_index: u64, rules: Rules) {
+    pub fn answered_heartbeat(&mut self, last_index: u64, bugs: SeededBugs) {
         self.doubted = false;
         if let Mode::Probe { waiting } = &mut self.mode
-            && rules.resumes_lost_probe()
+            && !bugs.has(SeededBug::ProbeNeverResumes)
         {
             *waiting = false;
         }
@@ -226,7 +227,12 @@ impl Progress {
         }
         let index = self.next - 1;
         let is_probe = full || matches!(self.mode, Mode::Probe { .. });
-        let log_term = limits.rules.previous_term(log.term(index), is_probe).ok_or(self.next)?;
+        let log_term = match log.term(index) {
+            Some(term) => term,
+            // Only in probes: with entries behind the term, the bug would never end.
+            None if limits.bugs.has(SeededBug::CompactedTermZero) && is_probe => 0,
+            None => return Err(self.next),
+        };
         let entries =
             if full { alloc::vec::Vec::new() } else { log.slice(self.next, u64::MAX, limits.message_bytes) };
         let last = index + entries.len() as u64;
@@ -264,4 +270,4 @@ crate::saved::saved!(struct Progress {
     probed, inflight
 });
 crate::saved::saved!(enum Mode { 0 Probe { waiting: waiting } 1 Replicate {} 2 Snapshot { pending: pending } });
-crate::saved::saved!(struct Limits { message_bytes, inflight_messages, rules });
+crate::saved::saved!(struct Limits { message_bytes, inflight_messages, bugs });

@@ -3,8 +3,8 @@
 //! A round is one heartbeat to every voter with a context that was never used before. A voter's answer to a round proves
 //! that this member led when the round was opened, hence for every earlier read too; it proves nothing for later ones.
 //! All reads of a turn share a round.
-use super::{Raft, Role, message, rules::Rules};
-use crate::{ClientError, MemberId};
+use super::{Raft, Role, message};
+use crate::{ClientError, MemberId, SeededBug, SeededBugs};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Message, MessageType};
@@ -12,7 +12,7 @@ use detcd_proto::raftpb::{Message, MessageType};
 #[derive(Clone, Debug, Default)]
 pub struct ReadRounds {
     /// In no round yet.
-    pub waiting: Vec<Asker>,
+    waiting: Vec<Asker>,
     rounds: VecDeque<Round>,
     /// The number of the last round opened in this term.
     opened: u64,
@@ -27,7 +27,7 @@ struct Round {
 }
 
 #[derive(Clone, Debug)]
-pub enum Asker {
+enum Asker {
     Here(u64),
     There { member: MemberId, context: Bytes },
 }
@@ -42,8 +42,9 @@ impl ReadRounds {
         round <= self.opened
     }
 
-    fn open(&mut self, index: u64, rules: Rules) -> u64 {
-        if self.rounds.is_empty() || !rules.joins_open_round() {
+    fn open(&mut self, index: u64, bugs: SeededBugs) -> u64 {
+        let reuses_round = bugs.has(SeededBug::ReadIndexCtxReuse) && !self.rounds.is_empty();
+        if !reuses_round {
             self.opened += 1;
             self.rounds.push_back(Round { number: self.opened, index, askers: Vec::new() });
         }
@@ -65,7 +66,7 @@ impl Raft {
     /// even before a restart, or a late answer to an old request would pass for an answer to the new one.
     pub fn read_index(&mut self, ctx: u64) -> Result<(), ClientError> {
         match &mut self.role {
-            _ if self.settings.rules.skips_read_index() => self.reads.push((ctx, self.commit)),
+            _ if self.bugs.has(SeededBug::ReadWithoutReadIndex) => self.reads.push((ctx, self.commit)),
             Role::Leader(leader) => {
                 leader.read_rounds.waiting.push(Asker::Here(ctx));
                 self.unsettled = true;
@@ -87,7 +88,9 @@ impl Raft {
         };
         let asker = Asker::There { member: MemberId(m.from), context };
         match &mut self.role {
-            Role::Leader(_) if self.settings.rules.skips_read_index() => self.answer_read(asker, self.commit),
+            Role::Leader(_) if self.bugs.has(SeededBug::ReadWithoutReadIndex) => {
+                self.answer_read(asker, self.commit)
+            }
             Role::Leader(leader) => leader.read_rounds.waiting.push(asker),
             _ => self.refuse(from, "only a leader knows the read index"),
         }
@@ -97,13 +100,15 @@ impl Raft {
     /// this term is committed the leader does not know the commit index, so they wait.
     pub(super) fn settle_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let rules = self.settings.rules;
-        if !rules.knows_commit_index(self.commit >= leader.first_index) || self.answers_reads_alone() {
+        if self.commit < leader.first_index && !self.bugs.has(SeededBug::ReadIndexBeforeTermCommit) {
             return;
         }
-        let Role::Leader(leader) = &mut self.role else { return };
+        if self.bugs.has(SeededBug::LeaseReadNoDriftBound) {
+            let waiting = core::mem::take(&mut leader.read_rounds.waiting);
+            return waiting.into_iter().for_each(|asker| self.answer_read(asker, self.commit));
+        }
         if !leader.read_rounds.waiting.is_empty() {
-            let round = leader.read_rounds.open(self.commit, rules);
+            let round = leader.read_rounds.open(self.commit, self.bugs);
             let voters = self.membership.all_voters();
             self.send_heartbeats(&voters, Some(message::round_context(self.ballot.term, round)));
         }
@@ -122,7 +127,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn answer_read(&mut self, asker: Asker, index: u64) {
+    fn answer_read(&mut self, asker: Asker, index: u64) {
         match asker {
             Asker::Here(ctx) => self.reads.push((ctx, index)),
             Asker::There { member, context } => {

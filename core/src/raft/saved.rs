@@ -2,7 +2,7 @@
 use super::{Raft, Role, Settings};
 use crate::saved::saved;
 
-saved!(struct Settings { heartbeat_interval, election_timeout, pre_vote, limits, max_uncommitted_bytes, rules });
+saved!(struct Settings { heartbeat_interval, election_timeout, pre_vote, limits, max_uncommitted_bytes });
 saved!(enum Role {
     0 Follower { 0: follower }
     1 PreCandidate { 0: candidate }
@@ -10,7 +10,7 @@ saved!(enum Role {
     3 Leader { 0: leader }
 });
 saved!(struct Raft {
-    id, settings, rng, ballot, log, commit, lost, lost_commit, applying, conf_change_open, durability, membership,
-    role, leader, heard, election_due, settled, unsettled, newest_snapshot, offer, outbox, reads;
+    id, settings, bugs, rng, ballot, log, commit, lost, lost_commit, applying, conf_change_open, durability,
+    membership, role, leader, heard, election_due, settled, unsettled, newest_snapshot, offer, outbox, reads;
     notes, steps
 });

@@ -5,7 +5,7 @@
 use super::candidate::Campaign;
 use super::progress::Progress;
 use super::{Raft, Role, message};
-use crate::{ClientError, MemberId, Moment, Note};
+use crate::{ClientError, MemberId, Moment, Note, SeededBug, Span};
 use detcd_proto::raftpb::MessageType;
 
 #[derive(Clone, Debug)]
@@ -31,7 +31,8 @@ impl Raft {
         self.abort_transfer();
         let last = self.log.last_index();
         if let Role::Leader(leader) = &mut self.role {
-            let deadline = now + self.settings.rules.transfer_timeout(self.settings.election_timeout);
+            let never_aborts = self.bugs.has(SeededBug::TransferNeverAborts);
+            let deadline = now + if never_aborts { Span(u64::MAX) } else { self.settings.election_timeout };
             leader.transfer = Some(Transfer { to, deadline, is_told: false });
         }
         self.notes.push(Note::TransferStarted { to });

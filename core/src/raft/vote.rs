@@ -3,7 +3,7 @@
 //! [`Raft::handle_vote_request`] is the only place that grants a vote or a pre-vote. Campaigns and the counting of votes
 //! are in `candidate`.
 use super::{Raft, message};
-use crate::{MemberId, Moment, Note};
+use crate::{MemberId, Moment, Note, SeededBug};
 use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,13 +22,15 @@ impl Raft {
         let candidate = MemberId(m.from);
         let is_pre_vote = kind == MessageType::MsgPreVote;
         let response = if is_pre_vote { MessageType::MsgPreVoteResp } else { MessageType::MsgVoteResp };
-        let rules = self.settings.rules;
         let has_vote_left = match self.ballot.vote {
             Some(vote) => vote == candidate,
             None => self.leader.is_none(),
         };
-        let may_vote = rules.may_vote(self.membership.is_voter(self.id)) && self.lost == 0;
-        let is_up_to_date = rules.is_up_to_date(self.log.is_behind_or_equal(m.index, m.log_term));
+        let refuses_as_learner =
+            self.bugs.has(SeededBug::LearnerRefusesVote) && !self.membership.is_voter(self.id);
+        let may_vote = self.lost == 0 && !refuses_as_learner;
+        let is_up_to_date =
+            self.log.is_behind_or_equal(m.index, m.log_term) || self.bugs.has(SeededBug::NoUptodateCheck);
         let is_future_pre_vote = is_pre_vote && m.term > self.ballot.term;
         if may_vote && is_up_to_date && (has_vote_left || is_future_pre_vote) {
             if !is_pre_vote {
@@ -36,7 +38,8 @@ impl Raft {
                 self.restart_election_timer(now);
             }
             // A pre-vote is granted for the term it asks about, which is not this member's.
-            let term = rules.pre_vote_term(m.term, self.ballot.term);
+            let term =
+                if self.bugs.has(SeededBug::PrevoteLocalTerm) { self.ballot.term.max(1) } else { m.term };
             self.send(Message { term, ..message::to(response, candidate) });
         } else {
             self.reject_vote(candidate, response);

@@ -1,12 +1,13 @@
 //! Applying committed entries: the state changes, and clients of this member get their replies.
 use super::{Replica, proposals::Waiter, reads::Reader};
 use crate::{
-    Effect, Effects, MemberId, Moment, Note, Outcome, Reply,
+    Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
     state::{AlarmChange, Applied, Event},
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, format, vec::Vec};
 use detcd_proto::{
+    Message as _,
     etcdserverpb::{
         AlarmMember, AlarmRequest, AlarmType, InternalRaftRequest, ResponseHeader, alarm_request::AlarmAction,
     },
@@ -37,12 +38,25 @@ impl Replica {
         }
     }
 
+    /// With [`SeededBug::PutsAnotherValue`], the entry that one member applies instead now and then.
+    fn puts_another_value(&self, entry: &Entry) -> Option<Entry> {
+        if !self.config.bugs.has(SeededBug::PutsAnotherValue) || !entry.index.is_multiple_of(16) {
+            return None;
+        }
+        let is_the_one = self.state.members.shared().last().is_some_and(|last| last.id == self.config.me.id);
+        let mut request = InternalRaftRequest::decode(entry.data.clone()?).ok()?;
+        let put = request.put.as_mut().filter(|_| is_the_one)?;
+        put.value = [&put.value[..], b"?"].concat().into();
+        Some(Entry { data: Some(request.encode_to_vec().into()), ..entry.clone() })
+    }
+
     fn apply(&mut self, now: Moment, entry: &Entry, effects: &mut Effects) {
-        let is_next = self.rules().is_next_entry(entry.index == self.applied + 1);
+        let is_next =
+            entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
         assert!(is_next, "entries are applied in order and each once");
         assert!(entry.term >= self.applied_term, "terms do not go back");
-        let misread = self.misread(entry);
-        let entry = misread.as_ref().unwrap_or(entry);
+        let altered = self.puts_another_value(entry);
+        let entry = altered.as_ref().unwrap_or(entry);
         let Applied { request, outcome, event } = self.state.apply(entry, &mut self.changes);
         if let Event::Unsupported(why) = event {
             self.is_halted = true;

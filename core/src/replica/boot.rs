@@ -11,12 +11,11 @@ use super::{
     proposals::Proposals,
     publish::Publish,
     reads::Reads,
-    rules::Rules,
     space::Space,
     storage::StorageVersion,
 };
 use crate::{
-    Config, Effects, Moment, Note, Rng, Span,
+    Config, Effects, Moment, Note, Rng, SeededBug, Span,
     checkpoint::LogPosition,
     raft::{Raft, Setup},
     state::{State, founding_entries},
@@ -239,7 +238,19 @@ impl Replica {
         self.compactor = Compactor::new(self.config.auto_compaction, now, revision);
         // Counts begin at this start.
         self.state.tally = Arc::default();
-        self.misread_state_at_boot();
+        if self.config.bugs.has(SeededBug::AuthNotReplayedEqually) {
+            self.state.auth.count_last_change_again();
+        }
+        if self.config.bugs.has(SeededBug::LeaseIdOrder) {
+            // As if ids were ordered as unsigned numbers, and read up to the highest signed one.
+            let leases = &mut self.state.leases;
+            while let Some(id) = leases.iter().next().map(|(id, _)| *id).filter(|id| *id < 0) {
+                leases.revoke(id);
+            }
+        }
+        if self.config.bugs.has(SeededBug::CompactionForgottenAtRestart) {
+            self.state.store.forget_compactions();
+        }
     }
 }
 
@@ -255,7 +266,7 @@ fn led_from(config: &Config, log: &wal::Replayed, checkpoint: Option<&Restored>)
     };
     let brought = checkpoint.filter(is_brought).map(|restored| restored.log_position.index);
     let index = log.restored.map(|restored| restored.index).max(brought).unwrap_or(0);
-    Rules(config.bugs).log_leads_from(index)
+    if config.bugs.has(SeededBug::RestoredLogIsWhole) { 0 } else { index }
 }
 
 /// The entries to keep in memory: those behind the checkpoint at `start`, and some before it for members that lag,

@@ -4,7 +4,7 @@
 //! the log. Only the mark makes a checkpoint count. The newest two are kept, with the log from the older one on: if
 //! the newest cannot be read, the other one and the log make the same state.
 use super::{Replica, storage::StorageVersion};
-use crate::{Effect, Effects, Moment, Note, checkpoint::LogPosition};
+use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
@@ -150,7 +150,8 @@ impl Replica {
         if !may || !(is_due || is_lost || is_too_new || self.raft.lacks_snapshot()) {
             return;
         }
-        let log_position =
+        let mut view = self.view();
+        let mut log_position =
             LogPosition { index: self.applied, term: self.applied_term, conf_state: self.raft.conf_state() };
         effects.note(Note::CheckpointTaken {
             member: self.config.me.id,
@@ -158,7 +159,16 @@ impl Replica {
             newest,
             count: self.config.snapshot_count,
         });
-        let (view, log_position) = self.checkpoint_contents(log_position, newest);
+        // Two seeded bugs take the view or the position from the last update, so that they do not match.
+        if let Some(before) = self.update.as_ref().filter(|update| update.raft_status.applied > newest) {
+            if self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn) {
+                view = before.view.clone();
+            }
+            if self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex) && self.changes.is_empty() {
+                log_position.index = before.raft_status.applied;
+                log_position.term = self.raft.entry_term(log_position.index).unwrap_or(log_position.term);
+            }
+        }
         effects.push(Effect::WriteCheckpoint {
             view: Box::new(view),
             log_position: Box::new(log_position.clone()),
@@ -227,19 +237,18 @@ impl Replica {
         if first > before {
             self.notes.push(Note::LogCompacted { index: first - 1 });
         }
-        let replaced = if let [older, _] = kept[..] {
-            Some(Forgettable { checkpoints_below: older, log_upto: older.min(catch_up_from) })
-        } else {
-            None
-        };
-        if let Some(replaced) = self.rules().forgettable(replaced, index) {
-            self.checkpoints.to_forget = Some(replaced);
+        // The log is replaced only if there is a second checkpoint to fall back to.
+        if let [older, _] = kept[..] {
+            let log_upto = older.min(catch_up_from);
+            self.checkpoints.to_forget = Some(Forgettable { checkpoints_below: older, log_upto });
+        } else if self.config.bugs.has(SeededBug::ForgetsTooMuch) {
+            self.checkpoints.to_forget = Some(Forgettable { checkpoints_below: index, log_upto: index });
         }
     }
 
     pub(super) fn forget(&mut self, effects: &mut Effects) {
         // Only the old log shows what this member may have acknowledged.
-        if self.rules().needs_old_log(self.raft.lacks_tail()) {
+        if self.raft.lacks_tail() && !self.config.bugs.has(SeededBug::VotePromiseForgotten) {
             return;
         }
         if let Some(Forgettable { checkpoints_below, log_upto }) = self.checkpoints.to_forget.take() {

@@ -4,7 +4,7 @@
 //! leader knows what it may compact, a member that has just started waits until it does, and no time is ever sent or
 //! stored.
 use super::{Replica, proposals::Waiter};
-use crate::{ClientError, Moment, Note, Outcome, Retention, Span};
+use crate::{ClientError, Moment, Note, Outcome, Retention, SeededBug, Span};
 use alloc::{boxed::Box, collections::VecDeque};
 use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
@@ -101,7 +101,7 @@ impl Replica {
         }
         let Some(retention) = self.compactor.retention else { return };
         let Some(wanted) = self.compactor.wanted(now, revision) else { return };
-        let wanted = self.rules().compaction_target(wanted, revision);
+        let wanted = if self.config.bugs.has(SeededBug::CompactsTooMuch) { revision } else { wanted };
         if wanted <= compacted {
             // A client has compacted as far.
             self.compactor.last = now;

@@ -5,7 +5,7 @@
 //! then does the state follow, so that this member never shows a state that its disk would not bring back.
 use super::{Replica, storage::StorageVersion};
 use crate::{
-    Effect, Effects, MemberId, Moment, Note, Shipment,
+    Effect, Effects, MemberId, Moment, Note, SeededBug, Shipment,
     auth::TokenChange,
     saved::{Damaged, Reader, Saved, Writer},
     state::State,
@@ -106,7 +106,9 @@ impl Replica {
         self.state = State::from_view(&self.config, view);
         self.state.tally = tally;
         let revision = self.state.store.keyspace().revision();
-        self.applied = self.rules().applied_after_restore(index, self.applied);
+        if !self.config.bugs.has(SeededBug::SnapshotIndexOverwritten) {
+            self.applied = index;
+        }
         self.applied_term = log_position.term;
         // Watchers catch up from the view.
         self.changes.clear();

@@ -5,7 +5,7 @@
 //! it still leads: else two members could promise two different things.
 use super::{Replica, proposals::Waiter, reads::Reader};
 use crate::{
-    ClientError, Moment, Note, Reply, Ticket,
+    ClientError, Moment, Note, Reply, SeededBug, Ticket,
     lease::{Deadlines, Lease},
 };
 use alloc::{boxed::Box, vec, vec::Vec};
@@ -27,7 +27,7 @@ impl Replica {
             return self.reply(reader.ticket(), Err(ClientError::NotPrimary));
         }
         if let Reader::KeepAlive { ticket, lease } = reader
-            && self.rules().renews_unconfirmed()
+            && self.config.bugs.has(SeededBug::KeepaliveLies)
         {
             return self.renew(now, ticket, lease);
         }
@@ -36,8 +36,8 @@ impl Replica {
 
     /// This member has applied an entry of the term that it leads: it starts to count down the leases.
     pub(super) fn promote_leases(&mut self, now: Moment) {
-        let rules = self.rules();
-        let left = |(id, lease): (&i64, &Lease)| (*id, rules.ttl_at_new_leader(lease));
+        let resets_ttl = self.config.bugs.has(SeededBug::TtlResetOnLeaderChange);
+        let left = |(id, lease): (&i64, &Lease)| (*id, if resets_ttl { lease.ttl } else { lease.ttl_left() });
         let leases = self.state.leases.iter().map(left);
         let (extra, every) = (self.config.election_timeout, self.config.lease_checkpoint_interval);
         let (limits, bugs) = (self.config.limits, self.config.bugs);
@@ -46,7 +46,7 @@ impl Replica {
 
     /// Another member may lead and count now.
     pub(super) fn demote_leases(&mut self) {
-        if !self.rules().stops_counting_leases() {
+        if self.config.bugs.has(SeededBug::OldLeaderRevokes) {
             return;
         }
         self.deadlines = None;
@@ -75,7 +75,6 @@ impl Replica {
 
     /// Called when a quorum has confirmed this leader, with a state at least as new as that.
     pub(super) fn renew(&mut self, now: Moment, ticket: Ticket, id: i64) {
-        let rules = self.rules();
         let Some(deadlines) = &mut self.deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
         };
@@ -84,10 +83,12 @@ impl Replica {
             assert!(!is_counted, "lease {id} is counted and not granted");
             return self.reply_keep_alive(ticket, id, 0);
         };
-        if rules.waits_for_revocation(deadlines.is_expired(now, id)) {
+        if deadlines.is_expired(now, id) && !self.config.bugs.has(SeededBug::KeepaliveLies) {
             return self.parked.push(Parked { ticket, lease: id });
         }
-        if lease.remaining_ttl > 0 || rules.waits_for_lease_checkpoint(deadlines.is_checkpointing(id)) {
+        let is_checkpointing = deadlines.is_checkpointing(id)
+            && !self.config.bugs.has(SeededBug::RenewalOvertakesLeaseCheckpoint);
+        if lease.remaining_ttl > 0 || is_checkpointing {
             return self.forget_checkpoint(now, ticket, id);
         }
         let ttl = lease.ttl;
@@ -175,7 +176,7 @@ impl Replica {
     /// Proposes to revoke expired leases; what fails is proposed again. Never by way of another leader, whose
     /// deadlines may be later.
     pub(super) fn expire_leases(&mut self, now: Moment) {
-        if !self.rules().may_revoke_leases(self.raft.is_leader()) {
+        if !self.raft.is_leader() && !self.config.bugs.has(SeededBug::OldLeaderRevokes) {
             return;
         }
         let retry = self.config.request_timeout();

@@ -4,7 +4,7 @@
 //! Raft applies a change in `raft::conf_change`, the replicated state in `state::members`.
 use super::{Replica, changes::Changes};
 use crate::{
-    ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, Span, Ticket,
+    ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, SeededBug, Span, Ticket,
     state::member_json::{self, Described},
 };
 use alloc::{string::String, vec::Vec};
@@ -120,7 +120,15 @@ impl Replica {
                 return Err(ClientError::Unhealthy);
             }
         }
-        self.check_learner_limit_early(is_learner)
+        // The limit of learners is checked when the entry is applied: two concurrent requests would both pass here.
+        if self.config.bugs.has(SeededBug::LearnerLimitAtPropose)
+            && is_learner
+            && self.state.members.iter().filter(|member| member.is_learner).count()
+                >= self.config.max_learners
+        {
+            return Err(ClientError::TooManyLearners);
+        }
+        Ok(())
     }
 
     fn may_remove(&self, now: Moment, id: MemberId) -> Result<(), ClientError> {
@@ -145,7 +153,7 @@ impl Replica {
         if !self.raft.is_leader() {
             return Err(ClientError::NotLeader);
         }
-        if self.rules().promotes_unstarted() {
+        if self.config.bugs.has(SeededBug::PromoteUnstarted) {
             return Ok(());
         }
         let raft = self.raft.status();

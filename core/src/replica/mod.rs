@@ -34,7 +34,6 @@ mod propose;
 mod publish;
 mod read_point;
 mod reads;
-mod rules;
 mod saved;
 mod settle;
 mod space;
@@ -43,7 +42,8 @@ mod upkeep;
 
 pub use crate::view::Restored;
 use crate::{
-    Config, Effects, Input, MemberId, Moment, Note, Outcome, RaftStatus, Span, StateUpdate, Ticket, View,
+    Config, Effects, Input, MemberId, Moment, Note, Outcome, RaftStatus, SeededBug, Span, StateUpdate,
+    Ticket, View,
     checkpoint::LogPosition,
     lease::Deadlines,
     raft::{Raft, trace::Step},
@@ -247,7 +247,7 @@ impl Replica {
             wake_at((self.is_behind || self.is_held_due()).then_some(now));
             // Reads that came during the last round, and renewals that waited for an entry. The inputs of the next turn
             // join them.
-            let begins_round = self.reads.wants_round() && self.rules().begins_next_round();
+            let begins_round = self.reads.wants_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
             wake_at(begins_round.then_some(now));
             wake_at(self.upkeep_due(now));
         }

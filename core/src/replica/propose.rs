@@ -1,6 +1,6 @@
 //! Proposing requests, and the errors of clients whose request was not applied in time.
 use super::{Replica, proposals::Waiter};
-use crate::{ClientError, Moment, Ticket, auth::Principal};
+use crate::{ClientError, Moment, SeededBug, Ticket, auth::Principal};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use detcd_proto::{
@@ -53,7 +53,12 @@ impl Replica {
         {
             grant.id = self.unused_lease_id();
         }
-        self.count_proposed_grant(now, &request);
+        if self.config.bugs.has(SeededBug::GrantKeepaliveRace)
+            && let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.deadlines)
+        {
+            // The lease is counted before its grant is applied.
+            deadlines.renew(now, grant.id, grant.ttl);
+        }
         request.header.get_or_insert_with(RequestHeader::default).id = id;
         let data = request.encode_to_vec();
         if data.len() > self.config.max_request_bytes {
@@ -116,7 +121,7 @@ impl Replica {
         while self.is_held_due()
             && let Some((id, data)) = self.proposals.next_held()
         {
-            if self.rules().proposes_held_twice() {
+            if self.config.bugs.has(SeededBug::HeldProposedTwice) {
                 self.propose_again(now, id, &data);
             }
             if !self.propose_again(now, id, &data) {

@@ -124,7 +124,7 @@ impl Reads {
         }
     }
 
-    /// Only with a seeded bug: the round in flight takes in the reads that arrived since.
+    /// For `SeededBug::ReadVsLeaderChange`: the round in flight takes in the reads that arrived since.
     pub fn join(&mut self) {
         if let Some(round) = &mut self.round {
             round.readers.append(&mut self.arrived);

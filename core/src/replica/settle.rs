@@ -1,6 +1,6 @@
 //! The end of every turn, in phases: everything that the inputs led to leaves as few large effects.
 use super::{Replica, persist::Purpose};
-use crate::{Effect, Effects, MemberId, Moment, StateUpdate, raft::Write};
+use crate::{Effect, Effects, MemberId, Moment, SeededBug, StateUpdate, raft::Write};
 use alloc::sync::Arc;
 
 impl Replica {
@@ -119,7 +119,9 @@ impl Replica {
         if leader == self.config.me.id {
             self.elected = Some(now);
         }
-        if !self.keeps_reads_of_old_leader() {
+        if self.config.bugs.has(SeededBug::ReadVsLeaderChange) {
+            self.reads.join();
+        } else {
             self.abandon_reads();
         }
         self.transferred(leader);

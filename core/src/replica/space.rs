@@ -5,7 +5,7 @@
 //! so may the quota. So the member that an alarm is about proposes to clear it, and all members apply that at the
 //! same place in the log. For a member that is down its leader does.
 use super::{Replica, proposals::Waiter};
-use crate::{MemberId, Moment, Note, quota};
+use crate::{MemberId, Moment, Note, SeededBug, quota};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, InternalRaftRequest, alarm_request::AlarmAction,
@@ -93,7 +93,7 @@ impl Replica {
 
     /// NOSPACE alarms that this member may clear: its own, and as the leader those of silent members.
     fn own_alarms(&self) -> impl Iterator<Item = AlarmMember> {
-        let leads = self.rules().clears_alarms_of_silent_members(self.raft.is_leader());
+        let leads = self.raft.is_leader() && !self.config.bugs.has(SeededBug::AlarmOfTheDead);
         let nospace = i32::from(AlarmType::Nospace);
         self.state.alarms.iter().filter(move |alarm| alarm.alarm == nospace).copied().filter(move |alarm| {
             let member = MemberId(alarm.member_id);
@@ -107,7 +107,8 @@ impl Replica {
         let alarms: Vec<AlarmMember> = self.own_alarms().collect();
         for AlarmMember { member_id, alarm } in alarms {
             let alarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-            if self.clears_alarm_alone(&alarm) {
+            if self.config.bugs.has(SeededBug::AlarmClearedAlone) {
+                self.state.alarms.apply(&alarm);
                 continue;
             }
             let request = Box::new(InternalRaftRequest { alarm: Some(alarm), ..Default::default() });

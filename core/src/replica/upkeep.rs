@@ -5,7 +5,7 @@
 //! work that is more than itself ([`Limits::upkeep`](crate::Limits)). A walk over the records then ends before the writes
 //! have added as many again, and what waits is bounded by what clients can read.
 use super::{Replica, checkpoints::LOG_SHARE};
-use crate::Moment;
+use crate::{Moment, SeededBug};
 
 impl Replica {
     /// Removes a slice of the records that compactions have made unreadable, and answers clients that wait for the end.
@@ -25,6 +25,10 @@ impl Replica {
         }
     }
 
+    fn work_per_write(&self) -> usize {
+        if self.config.bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { self.config.limits.upkeep }
+    }
+
     fn compact_slice(&mut self, now: Moment) {
         let limits = self.config.limits;
         if self.compaction_left == 0 && self.compaction_due <= now {
@@ -33,7 +37,7 @@ impl Replica {
         }
         // Neither the batch nor the pause lets writers outrun a compaction.
         let written: usize = self.changes.iter().map(|change| change.record.visits()).sum();
-        let earned = written.saturating_mul(self.rules().upkeep(limits.upkeep));
+        let earned = written.saturating_mul(self.work_per_write());
         self.compaction_left = self.compaction_left.saturating_add(earned);
         let mut slice = self.compaction_left.min(earned.max(limits.compaction_slice));
         if slice == 0 {
@@ -68,11 +72,10 @@ impl Replica {
 
     /// Moves a few large values from the heap into the newest checkpoint. Readers need not hear of it before the end.
     pub(super) fn continue_relocation(&mut self) {
-        let limits = self.config.limits;
         if self.state.store.is_relocating() {
             // The next checkpoint is due when the log has grown by a part of this one. All are moved before.
             let written: u64 = self.changes.iter().map(|change| change.record.stored_len()).sum();
-            let earned = written * LOG_SHARE * self.rules().upkeep(limits.upkeep) as u64;
+            let earned = written * LOG_SHARE * self.work_per_write() as u64;
             let bytes = usize::try_from(earned).unwrap_or(usize::MAX);
             self.is_dirty |= self.state.store.relocate_step(self.config.relocation_batch, bytes);
         }

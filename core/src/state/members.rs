@@ -1,6 +1,6 @@
 //! The members of the cluster, as the log has made them.
-use super::{member_json, rules};
-use crate::{ClientError, Member, MemberId, SeededBugs, wal::LearnerLimit};
+use super::member_json;
+use crate::{ClientError, Member, MemberId, SeededBug, SeededBugs, wal::LearnerLimit};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use detcd_proto::{membershippb::Attributes, raftpb};
 
@@ -15,7 +15,7 @@ pub struct Members {
     /// The limits of entries that were applied before this start, ascending.
     earlier_limits: Vec<LearnerLimit>,
     bugs: SeededBugs,
-    /// Read by a seeded bug: the log is being replayed.
+    /// For [`SeededBug::PromotionNotPersisted`]: the log is being replayed.
     pub overlooks_promotions: bool,
 }
 
@@ -94,7 +94,8 @@ impl Members {
                 let member = described()?.member;
                 self.require_new(&member)?;
                 let learners = self.members.iter().filter(|member| member.is_learner).count();
-                if rules::limits_learners(self.bugs) && learners >= self.learners_max_at(index) {
+                if learners >= self.learners_max_at(index) && !self.bugs.has(SeededBug::LearnerLimitAtPropose)
+                {
                     return Err(ClientError::TooManyLearners);
                 }
                 self.add(member, true)
@@ -105,10 +106,10 @@ impl Members {
                 if self.members.iter().any(|other| other.id != id && shares_url(other, &urls)) {
                     return Err(ClientError::PeerURLExist);
                 }
-                let keeps_learner = rules::update_keeps_learner(self.bugs);
-                let member = self.get_mut(id)?;
-                member.peer_urls = urls;
-                member.is_learner &= keeps_learner;
+                self.get_mut(id)?.peer_urls = urls;
+                if self.bugs.has(SeededBug::MemberupdatePromotes) {
+                    self.get_mut(id)?.is_learner = false;
+                }
                 Ok(())
             }
             Ok(ConfChangeRemoveNode) => {
@@ -146,12 +147,14 @@ impl Members {
     }
 
     fn promote(&mut self, id: MemberId) -> Result<(), ClientError> {
-        let is_voter = rules::promotion_makes_voter(self.bugs, self.overlooks_promotions);
+        let is_overlooked = self.bugs.has(SeededBug::PromotionNotPersisted) && self.overlooks_promotions;
         let member = self.get_mut(id)?;
         if !member.is_learner {
             return Err(ClientError::MemberNotLearner);
         }
-        member.is_learner = !is_voter;
+        if !is_overlooked {
+            member.is_learner = false;
+        }
         Ok(())
     }
 

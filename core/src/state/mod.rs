@@ -11,7 +11,6 @@ mod founding;
 mod leases;
 pub mod member_json;
 mod members;
-mod rules;
 pub mod tally;
 mod unknown;
 mod users;

@@ -6,9 +6,8 @@ use super::{
     Keyspace, Record, Store,
     compactions::{Compactions, Job},
     record::{At, ByRevision},
-    rules,
 };
-use crate::ClientError;
+use crate::{ClientError, SeededBug};
 use alloc::{sync::Arc, vec::Vec};
 
 /// Hashing this many bytes takes about as long as visiting a record.
@@ -38,6 +37,11 @@ impl Store {
 
     pub fn compacted_physically(&self) -> i64 {
         self.keyspace.compacted_physically()
+    }
+
+    /// For [`SeededBug::CompactionForgottenAtRestart`]: the records of unfinished compactions stay.
+    pub(crate) fn forget_compactions(&mut self) {
+        Arc::make_mut(&mut self.keyspace.compactions).pending.clear();
     }
 
     /// Visits at most `budget` records, or fewer with large values; true once none is left to remove.
@@ -79,14 +83,16 @@ impl Store {
                 if job.is_whole
                     && record.mod_revision() <= job.bound
                     && keyspace.is_hashed_by_compaction(&record, job.previous, job.bound)
-                    && rules::is_hashed(self.bugs, &record)
+                    && !(self.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
                 {
                     job.sum.feed(&record, &mut self.scratch);
                 }
             }
             let (main, sub) = record.revision();
             next = (main, sub + 1);
-            if !rules::survives(self.bugs, keyspace, &record, bound) {
+            if !keyspace.survives(&record, bound)
+                || (self.bugs.has(SeededBug::TombstoneAtCompactRev) && record.is_tombstone())
+            {
                 keyspace.remove(&record);
             }
         }

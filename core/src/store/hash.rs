@@ -1,6 +1,6 @@
 //! HashKV: one number for everything up to a revision, equal to the one that an etcd member computes.
-use super::{Keyspace, KeyspaceHash, Record, compactions::Sum, record::ByRevision, rules};
-use crate::{ClientError, KeyRange};
+use super::{Keyspace, KeyspaceHash, Record, compactions::Sum, record::ByRevision};
+use crate::{ClientError, KeyRange, SeededBug};
 use alloc::vec::Vec;
 
 /// Walks the log of one frozen state in slices and hashes it.
@@ -75,7 +75,9 @@ impl Hashing {
         let is_last = rest.len() <= budget;
         let mut sum = Sum(result.hash);
         for (ByRevision(record), ()) in rest.take(budget) {
-            if rule.covers(keyspace, record) && rules::is_hashed(keyspace.bugs, record) {
+            if rule.covers(keyspace, record)
+                && !(keyspace.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
+            {
                 sum.feed(record, scratch);
             }
             let (main, sub) = record.revision();

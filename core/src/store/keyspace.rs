@@ -2,10 +2,9 @@
 use super::{
     compactions::Compactions,
     record::{At, ByKey, ByRevision, Record},
-    rules,
     tree::{Counted, Head, Iter, Probe, Tree},
 };
-use crate::{ClientError, SeededBugs, key::End, key::KeyRange};
+use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
@@ -147,7 +146,7 @@ impl Keyspace {
         if self.is_newest(at) {
             return newest;
         }
-        let last = rules::last_counted(self.bugs, at);
+        let last = if self.bugs.has(SeededBug::PastCountOffByOne) { at + 1 } else { at };
         let later =
             self.log.range(|change: &ByRevision| change.0.mod_revision() <= last, |_: &ByRevision| true);
         let versions = self.history.range(before(range), within(range)).len();

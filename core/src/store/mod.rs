@@ -14,7 +14,6 @@ mod keyspace;
 mod record;
 mod relocate;
 mod restore;
-mod rules;
 mod saved;
 mod stored_pair;
 pub mod tree;

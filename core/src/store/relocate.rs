@@ -6,9 +6,11 @@
 use super::{
     Keyspace, Record, Store,
     record::{ByKey, ByRevision},
-    rules,
 };
-use crate::saved::{Damaged, Reader, Saved, Writer};
+use crate::{
+    SeededBug,
+    saved::{Damaged, Reader, Saved, Writer},
+};
 use alloc::{
     vec,
     vec::{IntoIter, Vec},
@@ -94,11 +96,15 @@ impl Store {
         {
             moved_values += 1;
             moved_bytes += stored.len as usize;
-            // Compactions have removed some since.
-            let Some(record) = rules::stored_record(self.bugs, &self.keyspace, &stored, relocation.last)
-            else {
-                continue;
+            let record = if self.bugs.has(SeededBug::ValuesMovedInOrder) {
+                self.keyspace.large_value_after(relocation.last)
+            } else {
+                self.keyspace.change_at(stored.revision()).inspect(|record| {
+                    assert_eq!(record.value().len(), stored.len as usize, "a revision has one value");
+                })
             };
+            // Compactions have removed some since.
+            let Some(record) = record else { continue };
             let value = slice(&relocation.image, stored.offset, stored.len as usize);
             if let Some(moved) = value.and_then(|value| record.moved_to(value)) {
                 relocation.last = moved.revision();
@@ -119,8 +125,8 @@ impl Keyspace {
         (record.revision() == revision).then_some(record)
     }
 
-    /// The first large value of a later revision.
-    pub(super) fn large_value_after(&self, revision: (i64, i64)) -> Option<&Record> {
+    /// For [`SeededBug::ValuesMovedInOrder`]: the first large value of a later revision.
+    fn large_value_after(&self, revision: (i64, i64)) -> Option<&Record> {
         let later =
             self.log.range(|change: &ByRevision| change.0.revision() <= revision, |_: &ByRevision| true);
         later.map(|(change, ())| &change.0).find(|record| record.has_large_value())

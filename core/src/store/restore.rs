@@ -4,10 +4,9 @@ use super::{
     compactions::{Compactions, Job},
     record::{ByRevision, LARGE, Meta},
     relocate::slice,
-    rules,
     stored_pair::StoredPair,
 };
-use crate::SeededBugs;
+use crate::{SeededBug, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
@@ -103,13 +102,20 @@ impl Restoring {
             return Err("a pair in another encoding than etcd's");
         }
         self.newest = Some(revision);
-        if !is_tombstone || rules::deletes_raise_revision(self.bugs) {
+        if !(self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) && is_tombstone) {
             self.keyspace.revision = main;
         }
-        if rules::is_restored(self.bugs, &self.keyspace, &record) {
+        if !(self.bugs.has(SeededBug::LoneTombstoneNotRestored) && self.is_lone_tombstone(&record)) {
             self.keyspace.append(record);
         }
         Ok(())
+    }
+
+    /// For [`SeededBug::LoneTombstoneNotRestored`]: whether no restored pair precedes this tombstone.
+    fn is_lone_tombstone(&self, record: &Record) -> bool {
+        let mut earlier = self.keyspace.log.iter().rev().map(|(change, ())| &change.0);
+        record.is_tombstone()
+            && earlier.find(|earlier| earlier.key() == record.key()).is_none_or(Record::is_tombstone)
     }
 
     fn record(&mut self, meta: Meta, pair: &StoredPair<'_>, place: Option<u64>) -> Record {
@@ -137,7 +143,7 @@ impl Restoring {
         keyspace.build_history();
         let finished = finished.unwrap_or(-1);
         keyspace.compacted = scheduled.unwrap_or(-1).max(finished);
-        if rules::deletes_raise_revision(self.bugs) {
+        if !self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) {
             keyspace.revision = keyspace.revision.max(keyspace.compacted);
         }
         if keyspace.compacted > finished {

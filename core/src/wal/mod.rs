@@ -14,7 +14,6 @@ mod limits;
 mod mend;
 mod reader;
 mod replayed;
-mod rules;
 mod segment;
 mod stretches;
 mod tear;

@@ -7,9 +7,9 @@ use super::{
     limits,
     mend::{self, Mended},
     replayed::{FOUNDING_TERM, Gap, Replayed, Start, Tail},
-    rules, tear,
+    tear,
 };
-use crate::SeededBugs;
+use crate::{SeededBug, SeededBugs};
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
@@ -217,7 +217,7 @@ impl Reader {
             return Ok(());
         }
         let crc = frame::chain(self.crc, record.data.as_deref().unwrap_or_default());
-        if !rules::is_chained(self.bugs, record.crc, crc) {
+        if record.crc != crc && !self.bugs.has(SeededBug::CrcNotChained) {
             return Err(Why::Crc);
         }
         let crc = record.crc;
@@ -343,7 +343,7 @@ impl Reader {
                 let place = entry.index.checked_sub(first).and_then(|place| usize::try_from(place).ok());
                 let held = place.and_then(|place| self.log.entries.get(place));
                 let is_repeated = held.is_some_and(|held| held.term == entry.term);
-                if entry.index < first || rules::shows_loss(self.bugs, is_repeated) {
+                if entry.index < first || (is_repeated && !self.bugs.has(SeededBug::VotePromiseForgotten)) {
                     // A leader never sends an entry that the member has. So the member had lost its state, and it
                     // must remember what it may have acknowledged until it has as much again.
                     self.log.forgotten = self.log.forgotten.max(have);

@@ -2,10 +2,9 @@
 use super::{
     events::{Encoder, Events},
     interface::HubConfig,
-    rules,
     watcher::{State, Watcher},
 };
-use crate::View;
+use crate::{SeededBug, View};
 
 /// So many bytes cost as much as reading a change.
 const CHANGE_BYTES: usize = 128;
@@ -21,7 +20,7 @@ pub enum Slice {
 /// Collects the events from `next` on. A revision is never split.
 pub fn slice(view: &View, watcher: &Watcher, next: i64, config: &HubConfig) -> Slice {
     let (keyspace, limits) = (&view.keyspace, &config.limits);
-    if rules::is_compacted(config.bugs, keyspace, next) {
+    if next < keyspace.compact_revision() && !config.bugs.has(SeededBug::SlowWatcherSkipsCompacted) {
         return Slice::Compacted;
     }
     let mut events = Encoder::default();

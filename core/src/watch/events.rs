@@ -1,7 +1,6 @@
 //! Events in their encoding, which all watchers that receive the same events share.
-use super::rules;
 use crate::{
-    SeededBugs,
+    SeededBug, SeededBugs,
     store::{Change, EncodedKv, Record, field_len},
 };
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -109,7 +108,10 @@ impl<'a> Encodings<'a> {
 
     pub fn of(&mut self, mut selection: Selection) -> Events {
         let prev_kv = selection.prev_kv;
-        selection.prev_kv = rules::shares_by(self.bugs, prev_kv);
+        if self.bugs.has(SeededBug::ForeignEncoding) {
+            // All watchers then get what the first one asked for.
+            selection.prev_kv = false;
+        }
         if let Some(events) = self.done.get(&selection) {
             return events.clone();
         }

@@ -1,6 +1,5 @@
 //! Splits a response that is too large for one message into fragments, for watchers that asked for them.
-use super::rules;
-use crate::SeededBugs;
+use crate::{SeededBug, SeededBugs};
 use alloc::vec::Vec;
 use core::ops::Range;
 use detcd_proto::{Message, etcdserverpb::WatchResponse};
@@ -18,7 +17,7 @@ pub fn split(response: WatchResponse, bytes_max: usize, bugs: SeededBugs) -> Vec
     let mut rest = events.into_iter();
     let fragment = |(number, group): (usize, Range<usize>)| WatchResponse {
         events: rest.by_ref().take(group.len()).collect(),
-        fragment: whole.fragment || number < last && rules::marks_fragments(bugs),
+        fragment: whole.fragment || number < last && !bugs.has(SeededBug::SplitRevision),
         ..whole.clone()
     };
     groups.into_iter().enumerate().map(fragment).collect()

@@ -5,10 +5,9 @@ use super::{
     index::Index,
     interface::{Census, HubConfig, HubInput, Sink, StreamEnd, StreamId, WatcherId},
     reply::{SharedReply, rejected, response},
-    rules,
     watcher::{State, Watcher},
 };
-use crate::{ClientError, KeyRange, Moment, Rng, Span, StateUpdate, store::Change};
+use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate, store::Change};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
@@ -227,7 +226,7 @@ impl Hub {
                 }
             };
             let State::Synced { from } = watcher.state else { continue };
-            if !rules::has_started(self.config.bugs, from, revision) {
+            if revision < from && !self.config.bugs.has(SeededBug::FutureRevWatch) {
                 continue;
             }
             let positions = of_watcher.iter().map(|(_, at)| *at);
@@ -262,7 +261,7 @@ impl Hub {
     /// watchers catch up from the view; those that start at a later revision keep waiting.
     fn jump(&mut self, before: i64) {
         let revision = self.latest.view.keyspace.revision();
-        let seen = rules::seen_before_jump(self.config.bugs, before);
+        let seen = if self.config.bugs.has(SeededBug::RestoreWatchMinRev) { 0 } else { before };
         for (stream_id, stream) in &mut self.streams {
             for (id, watcher) in &mut stream.watchers {
                 let State::Synced { from } = watcher.state else { continue };
@@ -442,8 +441,9 @@ impl Hub {
     fn progress_request(&mut self, stream_id: StreamId, sink: &mut impl Sink) {
         let revision = self.latest.view.keyspace.revision();
         let Some(stream) = self.streams.get(&stream_id) else { return };
-        let is_current = |watcher| rules::is_current(self.config.bugs, watcher, revision);
-        if !stream.watchers.is_empty() && stream.watchers.values().all(is_current) {
+        let are_current = stream.watchers.values().all(|watcher| watcher.is_current(revision))
+            || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
+        if !stream.watchers.is_empty() && are_current {
             sink.control(stream_id, response(-1, revision));
         }
     }
@@ -466,7 +466,8 @@ impl Hub {
             let mut watch_ids = Vec::new();
             for (id, watcher) in &mut stream.watchers {
                 let idle = !core::mem::take(&mut watcher.busy);
-                let current = rules::is_current(self.config.bugs, watcher, revision);
+                let current =
+                    watcher.is_current(revision) || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
                 if watcher.progress_notify && idle && current {
                     watch_ids.push(*id);
                 }

@@ -1,6 +1,6 @@
 //! Finds the watchers of a key without visiting all of them.
-use super::{interface::WatcherId, rules};
-use crate::{KeyRange, SeededBugs, key::End};
+use super::interface::WatcherId;
+use crate::{KeyRange, SeededBug, SeededBugs, key::End};
 use alloc::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     vec::Vec,
@@ -110,7 +110,7 @@ impl Index {
             }
         }
         for ((start, end), watchers) in &self.intervals {
-            if !rules::has_begun(bugs, start, key) {
+            if key < &start[..] || (bugs.has(SeededBug::IntervalWatchMissesFirst) && key == &start[..]) {
                 break;
             }
             if end.as_ref().is_none_or(|end| key < &end[..]) {

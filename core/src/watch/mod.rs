@@ -14,7 +14,6 @@ mod hub;
 mod index;
 mod interface;
 mod reply;
-mod rules;
 mod watcher;
 
 pub use events::Events;

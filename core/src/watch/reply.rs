@@ -1,6 +1,6 @@
 //! Watch responses, with only the revision in their header.
-use super::{events::Events, fragment::event_groups, rules};
-use crate::SeededBugs;
+use super::{events::Events, fragment::event_groups};
+use crate::{SeededBug, SeededBugs};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::{
@@ -35,7 +35,7 @@ pub fn fragments(events: &Events, head_len: usize, bytes_max: usize, bugs: Seede
     let groups = event_groups(&lens, head_len, bytes_max);
     let mut fragments: Vec<_> = groups
         .into_iter()
-        .map(|group| (rest.split_to(lens[group].iter().sum()), rules::marks_fragments(bugs)))
+        .map(|group| (rest.split_to(lens[group].iter().sum()), !bugs.has(SeededBug::SplitRevision)))
         .collect();
     if let Some((_, more)) = fragments.last_mut() {
         *more = false;

@@ -1,13 +1,11 @@
 use crate::raft::log::Log;
 use crate::raft::progress::{Limits, Mode, Progress};
-use crate::raft::rules::Rules;
 use crate::{MemberId, SeededBugs};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::Entry;
 
 const PEER: MemberId = MemberId(2);
-const RULES: Rules = Rules(SeededBugs::NONE);
 
 struct Scene {
     log: Log,
@@ -23,7 +21,7 @@ fn scene(entries: u64) -> Scene {
         log: Log::new((0, 0), (1..=entries).map(entry).collect()),
         peer: Progress::new(entries, false),
         commit: 0,
-        limits: Limits { message_bytes: 100, inflight_messages: 2, rules: RULES },
+        limits: Limits { message_bytes: 100, inflight_messages: 2, bugs: SeededBugs::NONE },
     }
 }
 
@@ -38,7 +36,7 @@ impl Scene {
     }
 
     fn acknowledged(&mut self, index: u64) {
-        self.peer.acknowledged(index, self.log.base_index(), self.limits.rules);
+        self.peer.acknowledged(index, self.log.base_index(), self.limits.bugs);
     }
 
     fn append(&mut self, count: u64) {
@@ -69,10 +67,10 @@ fn a_probe_waits_for_its_response() {
 fn a_lost_probe_is_sent_again_after_a_heartbeat_response() {
     let mut scene = scene(3);
     assert_eq!(scene.sent(), "3+0 c0");
-    scene.peer.answered_heartbeat(3, RULES);
+    scene.peer.answered_heartbeat(3, SeededBugs::NONE);
     assert_eq!(scene.sent(), "3+0 c0");
     scene.acknowledged(3);
-    scene.peer.answered_heartbeat(3, RULES);
+    scene.peer.answered_heartbeat(3, SeededBugs::NONE);
     assert_eq!(scene.sent(), "", "nothing is missing");
 }
 
@@ -92,9 +90,9 @@ fn replication_runs_ahead_up_to_the_window() {
 }
 
 /// The appends sent after one acknowledgement has covered both that were in flight.
-fn sent_behind_two_at_once(rules: Rules) -> String {
+fn sent_behind_two_at_once(bugs: SeededBugs) -> String {
     let mut scene = scene(0);
-    scene.limits.rules = rules;
+    scene.limits.bugs = bugs;
     scene.sent();
     scene.acknowledged(0);
     scene.append(8);
@@ -105,14 +103,14 @@ fn sent_behind_two_at_once(rules: Rules) -> String {
 
 #[test]
 fn an_acknowledgement_frees_every_slot_that_it_covers() {
-    assert_eq!(sent_behind_two_at_once(RULES), "4+2 c0, 6+2 c0");
+    assert_eq!(sent_behind_two_at_once(SeededBugs::NONE), "4+2 c0, 6+2 c0");
 }
 
 #[cfg(feature = "seeded-bugs")]
 #[test]
 fn window_frees_one_slot_leaves_the_window_half_full() {
     let bugs = SeededBugs::only(crate::SeededBug::WindowFreesOneSlot);
-    assert_eq!(sent_behind_two_at_once(Rules(bugs)), "4+2 c0");
+    assert_eq!(sent_behind_two_at_once(bugs), "4+2 c0");
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn a_full_window_of_lost_messages_is_detected() {
     scene.acknowledged(0);
     scene.append(8);
     assert_eq!(scene.sent(), "0+2 c0, 2+2 c0");
-    scene.peer.answered_heartbeat(8, RULES);
+    scene.peer.answered_heartbeat(8, SeededBugs::NONE);
     assert_eq!(scene.sent(), "4+0 c0", "an empty append asks");
     scene.peer.rejected(4, 0);
     assert_eq!(scene.sent(), "0+2 c0");
@@ -170,7 +168,7 @@ fn a_member_that_rejects_an_acknowledged_index_is_probed_from_zero() {
     // Its late or repeated messages must not bring the whole window again, and so the same rejections.
     scene.acknowledged(9);
     assert_eq!((scene.peer.matched, scene.sent()), (0, String::new()));
-    scene.peer.answered_heartbeat(9, RULES);
+    scene.peer.answered_heartbeat(9, SeededBugs::NONE);
     assert_eq!(scene.sent(), "4+2 c0");
     scene.acknowledged(6);
     assert_eq!((scene.peer.matched, scene.peer.mode), (6, Mode::Replicate));
@@ -193,13 +191,13 @@ fn entries_follow_after_the_snapshot_and_not_beside_it() {
     scene.peer.snapshot_begun(7);
     scene.append(4);
     scene.peer.rejected(5, 2);
-    scene.peer.answered_heartbeat(9, RULES);
+    scene.peer.answered_heartbeat(9, SeededBugs::NONE);
     assert_eq!((scene.sent().as_str(), scene.peer.pending()), ("", Some(7)));
     scene.peer.snapshot_sent(6, true);
     assert_eq!(scene.peer.pending(), Some(7), "that was another one");
     scene.peer.snapshot_sent(7, true);
     assert_eq!(scene.sent(), "", "it may not have gone on from there yet");
-    scene.peer.answered_heartbeat(9, RULES);
+    scene.peer.answered_heartbeat(9, SeededBugs::NONE);
     assert_eq!(scene.sent(), "7+2 c0");
     scene.acknowledged(7);
     assert_eq!(scene.peer.mode, Mode::Probe { waiting: true }, "the probe went up to 9");
@@ -225,11 +223,11 @@ fn a_snapshot_that_failed_is_needed_again_once_the_member_is_heard() {
     scene.peer.snapshot_begun(5);
     scene.peer.snapshot_sent(5, false);
     assert_eq!((scene.sent().as_str(), scene.peer.next), ("", 1));
-    scene.peer.answered_heartbeat(5, RULES);
+    scene.peer.answered_heartbeat(5, SeededBugs::NONE);
     assert_eq!(scene.peer.next_append(PEER, &scene.log, 5, scene.limits), Err(1));
     assert!(scene.peer.snapshot_missing(), "a missing snapshot is reported");
     assert_eq!(scene.sent(), "");
-    scene.peer.answered_heartbeat(5, RULES);
+    scene.peer.answered_heartbeat(5, SeededBugs::NONE);
     assert_eq!(scene.peer.next_append(PEER, &scene.log, 5, scene.limits), Err(1));
     assert!(!scene.peer.snapshot_missing(), "and reported once");
 }
