@@ -127,12 +127,8 @@ fn error(why: Refused) -> ClientError {
 struct Outboxes(BTreeMap<StreamId, Outbox>);
 
 impl Sink for Outboxes {
-    fn offer_shared(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
+    fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         self.0.get(&stream).map_or(Ok(()), |outbox| outbox.events(reply))
-    }
-
-    fn offer(&mut self, _: StreamId, _: WatchResponse, _fragment: bool) -> bool {
-        unreachable!("the hub calls only `offer_shared`")
     }
 
     fn control(&mut self, stream: StreamId, response: WatchResponse) {
@@ -148,11 +144,11 @@ impl Sink for Outboxes {
     }
 }
 
-/// Nothing may be left to say.
+/// The sink of a repeated turn, which must have nothing left to send.
 struct Silence;
 
 impl Sink for Silence {
-    fn offer(&mut self, _: StreamId, reply: WatchResponse, _fragment: bool) -> bool {
+    fn offer(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         panic!("left for the next input: {reply:?}")
     }
 

@@ -281,7 +281,7 @@ impl Hub {
     /// Offers one revision's events to synced watchers. If the stream is full, they lag from there on.
     fn deliver(&mut self, stream_id: StreamId, reply: SharedReply, sink: &mut impl Sink) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
-        let refused = if stream.full { Err(reply) } else { sink.offer_shared(stream_id, reply) };
+        let refused = if stream.full { Err(reply) } else { sink.offer(stream_id, reply) };
         let Err(SharedReply { watch_ids, revision, .. }) = refused else { return };
         for id in watch_ids {
             let Some(watcher) = stream.watchers.get_mut(&id) else { continue };
@@ -341,7 +341,7 @@ impl Hub {
                 if !events.is_empty() {
                     let (revision, fragment) = (self.latest.view.keyspace.revision(), watcher.fragment);
                     let reply = SharedReply { watch_ids: watch_ids.clone(), revision, events, fragment };
-                    if let Err(refused) = sink.offer_shared(stream_id, reply) {
+                    if let Err(refused) = sink.offer(stream_id, reply) {
                         watch_ids.truncate(watch_ids.len() - refused.watch_ids.len());
                         stream.full = true;
                     }
@@ -475,7 +475,7 @@ impl Hub {
             // A full stream has events to read first; the next tick tries again.
             if !watch_ids.is_empty() && !stream.full {
                 let reply = SharedReply { watch_ids, revision, events: Events::default(), fragment: false };
-                stream.full = sink.offer_shared(*stream_id, reply).is_err();
+                stream.full = sink.offer(*stream_id, reply).is_err();
             }
             stream.schedule(*stream_id, &mut self.lagging);
         }

@@ -45,14 +45,7 @@ pub struct StreamEnd(pub ClientError);
 pub trait Sink {
     /// Sends the same events to several watchers of a stream, or a progress notification, which has none. An error has
     /// the watchers that were not served, because the stream is full; `Room` follows.
-    fn offer_shared(&mut self, stream: StreamId, mut reply: SharedReply) -> Result<(), SharedReply> {
-        let ids = reply.watch_ids.iter();
-        let served = ids.take_while(|id| self.offer(stream, reply.response(**id), reply.fragment)).count();
-        reply.watch_ids.drain(..served);
-        if reply.watch_ids.is_empty() { Ok(()) } else { Err(reply) }
-    }
-    /// Like `offer_shared`, for one watcher. False if the stream is full. The hub calls only `offer_shared`.
-    fn offer(&mut self, stream: StreamId, response: WatchResponse, fragment: bool) -> bool;
+    fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply>;
     /// Sends the reply to a client's request. There is always space: clients send no more requests than that.
     fn control(&mut self, stream: StreamId, response: WatchResponse);
     /// Ends the stream.

@@ -36,14 +36,17 @@ struct Recorder {
 }
 
 impl Sink for Recorder {
-    fn offer(&mut self, stream: StreamId, response: WatchResponse, _fragment: bool) -> bool {
-        match self.room.get_mut(&stream) {
-            Some(0) => return false,
-            Some(room) => *room -= 1,
-            None => {}
+    fn offer(&mut self, stream: StreamId, mut reply: SharedReply) -> Result<(), SharedReply> {
+        while let Some(&watch_id) = reply.watch_ids.first() {
+            match self.room.get_mut(&stream) {
+                Some(0) => return Err(reply),
+                Some(room) => *room -= 1,
+                None => {}
+            }
+            self.lines.push(format!("{} {}", stream.0, show(&reply.response(watch_id))));
+            reply.watch_ids.remove(0);
         }
-        self.lines.push(format!("{} {}", stream.0, show(&response)));
-        true
+        Ok(())
     }
 
     fn control(&mut self, stream: StreamId, response: WatchResponse) {
@@ -406,16 +409,12 @@ struct Replies {
 }
 
 impl Sink for Replies {
-    fn offer_shared(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
+    fn offer(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         if self.is_full {
             return Err(reply);
         }
         self.watch_ids.push(reply.watch_ids);
         Ok(())
-    }
-
-    fn offer(&mut self, _: StreamId, _: WatchResponse, _: bool) -> bool {
-        unreachable!("replies are shared")
     }
 
     fn control(&mut self, _: StreamId, _: WatchResponse) {}
