@@ -3,8 +3,9 @@
 //! Each etcd member draws its own salt when it applies such an entry. Here the salt is derived from the entry, so
 //! that members stay equal: a salt must be unique, not secret. Today the member that takes the request hashes the
 //! password.
-use alloc::string::String;
-use blowfish::Blowfish;
+use alloc::{format, string::String, vec::Vec};
+use base64::Engine as _;
+use bcrypt::BASE_64;
 use sha1::{Digest, Sha1};
 
 /// The default cost of etcd.
@@ -12,7 +13,6 @@ const COST: u32 = 10;
 /// bcrypt ignores the rest of a password.
 const KEY_BYTES_MAX: usize = 72;
 const SALT_BYTES: usize = 16;
-const LETTERS: &[u8; 64] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
 /// The entry that brought a password. Request ids begin at a random number in each start of a member.
 #[derive(Clone, Copy, Debug)]
@@ -33,46 +33,18 @@ pub fn hash(password: &str, user: &str, origin: Origin) -> String {
     with_salt(password, salt, COST)
 }
 
+/// The crate formats hashes only with features that bring in a source of entropy.
 fn with_salt(password: &str, salt: &[u8; SALT_BYTES], cost: u32) -> String {
-    let key: alloc::vec::Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES_MAX).collect();
-    let mut cipher = Blowfish::bc_init_state();
-    cipher.salted_expand_key(salt, &key);
-    for _ in 0..1_u32 << cost {
-        cipher.bc_expand_key(&key);
-        cipher.bc_expand_key(salt);
-    }
-    let mut text = alloc::format!("$2a${cost:02}$");
-    write(salt, &mut text);
-    let mut sealed = [0; 24];
-    for (block, out) in b"OrpheanBeholderScryDoubt".as_chunks::<8>().0.iter().zip(sealed.chunks_mut(8)) {
-        let [a, b, c, d, e, f, g, h] = *block;
-        let mut halves = [u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes([e, f, g, h])];
-        for _ in 0..64 {
-            halves = cipher.bc_encrypt(halves);
-        }
-        for (half, out) in halves.iter().zip(out.chunks_mut(4)) {
-            out.copy_from_slice(&half.to_be_bytes());
-        }
-    }
-    // bcrypt leaves the last byte out.
-    write(&sealed[..23], &mut text);
-    text
-}
-
-/// bcrypt's own base64: another alphabet, no padding.
-fn write(bytes: &[u8], out: &mut String) {
-    for chunk in bytes.chunks(3) {
-        let at = |place: usize| u32::from(chunk.get(place).copied().unwrap_or(0));
-        let bits = at(0) << 16 | at(1) << 8 | at(2);
-        for place in 0..=chunk.len() {
-            out.push(char::from(LETTERS[(bits >> (18 - 6 * place) & 63) as usize]));
-        }
-    }
+    let key: Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES_MAX).collect();
+    // The text of a hash leaves the last byte out.
+    let [hash @ .., _] = bcrypt::bcrypt(cost, *salt, &key);
+    format!("$2a${cost:02}${}{}", BASE_64.encode(salt), BASE_64.encode(hash))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::string::ToString;
 
     /// Test vectors of jBCrypt.
     #[test]
@@ -101,6 +73,4 @@ mod tests {
             assert_ne!(first, other);
         }
     }
-
-    use alloc::string::ToString;
 }
