@@ -42,6 +42,7 @@ pub mod state;
 pub mod store;
 pub mod time;
 pub mod urls;
+mod varint;
 pub mod version;
 pub mod view;
 pub mod wal;

@@ -2,7 +2,7 @@
 //!
 //! A stand-in has the length of what it replaces, and equal values have equal ones. Compares for equality thus decide as
 //! before; compares by order, and ranges sorted by value, may not.
-use crate::Rng;
+use crate::{Rng, varint};
 use alloc::vec::Vec;
 use core::fmt;
 use sha1::{Digest, Sha1};
@@ -100,31 +100,19 @@ impl fmt::Debug for Hider {
 
 /// The number of the first field, and where its content begins and ends. The content of a number is empty.
 fn next_field(message: &[u8]) -> Option<(u32, usize, usize)> {
-    let (tag, at) = varint(message, 0)?;
-    let field = u32::try_from(tag >> 3).ok()?;
-    let (content, end) = match tag & 7 {
-        0 => varint(message, at).map(|(_, end)| (end, end))?,
-        1 => (at + 8, at + 8),
-        2 => {
-            let (len, content) = varint(message, at)?;
-            (content, content.checked_add(usize::try_from(len).ok()?)?)
-        }
-        5 => (at + 4, at + 4),
+    let mut rest = message;
+    let tag = varint::take(&mut rest)?;
+    let field = u32::try_from(tag >> 3).ok().filter(|field| *field > 0)?;
+    let (skipped, len) = match tag & 7 {
+        0 => varint::take(&mut rest).map(|_| (0, 0))?,
+        1 => (8, 0),
+        2 => (0, usize::try_from(varint::take(&mut rest)?).ok()?),
+        5 => (4, 0),
         _ => return None,
     };
-    (field > 0 && end <= message.len()).then_some((field, content, end))
-}
-
-/// The number at this place, and the place behind it.
-fn varint(bytes: &[u8], start: usize) -> Option<(u64, usize)> {
-    let mut number = 0;
-    for (place, byte) in bytes.iter().enumerate().skip(start).take(10) {
-        number |= u64::from(byte & 0x7f).checked_shl(7 * (place - start) as u32)?;
-        if *byte < 0x80 {
-            return Some((number, place + 1));
-        }
-    }
-    None
+    let content = message.len() - rest.len() + skipped;
+    let end = content.checked_add(len).filter(|end| *end <= message.len())?;
+    Some((field, content, end))
 }
 
 /// The fields of a message that have something to hide, or messages that have.

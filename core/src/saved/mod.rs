@@ -16,6 +16,7 @@ mod values;
 pub use effects::{name_of_effect, sum_of_effect};
 pub use hidden::Hider;
 
+use crate::varint;
 use alloc::vec::Vec;
 use core::fmt;
 use hidden::Schema;
@@ -126,13 +127,8 @@ impl<'a> Writer<'a> {
         self.bytes.extend_from_slice(&number.to_le_bytes());
     }
 
-    /// Seven bits in each byte, the lowest first; the highest bit says that another byte follows.
-    pub fn number(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.bytes.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.bytes.push(number as u8);
+    pub fn number(&mut self, number: u64) {
+        varint::append(number, &mut self.bytes);
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) {
@@ -218,15 +214,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn number(&mut self) -> Result<u64, Damaged> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(Damaged)
+        varint::take(&mut self.rest).ok_or(Damaged)
     }
 
     pub fn bytes(&mut self) -> Result<&'a [u8], Damaged> {

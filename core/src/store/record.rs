@@ -1,5 +1,6 @@
 //! One change of one key. Small values are in the same allocation as the key; large ones are shared.
 use super::tree::{Key, Probe};
+use crate::varint;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::{Buf, Bytes};
 use core::{cmp::Ordering, fmt, hint::black_box};
@@ -275,7 +276,7 @@ fn revision(numbers: &[u8; NUMBERS]) -> (i64, i64) {
 fn bytes_field(tag: u8, bytes: &[u8], into: &mut Vec<u8>) {
     if !bytes.is_empty() {
         into.push(tag << 3 | 2);
-        varint(bytes.len() as u64, into);
+        varint::append(bytes.len() as u64, into);
         into.extend_from_slice(bytes);
     }
 }
@@ -284,17 +285,8 @@ fn bytes_field(tag: u8, bytes: &[u8], into: &mut Vec<u8>) {
 fn number_field(tag: u8, number: i64, into: &mut Vec<u8>) {
     if number != 0 {
         into.push(tag << 3);
-        varint(number as u64, into);
+        varint::append(number as u64, into);
     }
-}
-
-/// prost's `encode_varint` appends each byte as a slice, which takes longer.
-fn varint(mut number: u64, into: &mut Vec<u8>) {
-    while number >= 0x80 {
-        into.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    into.push(number as u8);
 }
 
 fn bytes_len(bytes: &[u8]) -> usize {

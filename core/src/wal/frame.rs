@@ -1,6 +1,7 @@
 //! The frame of one record, and the checksum that chains records together.
 #![deny(clippy::indexing_slicing)]
 pub use crate::crc32c::chain;
+use crate::varint;
 use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, raftpb, walpb};
@@ -76,18 +77,14 @@ pub fn read_word(word: u64) -> Option<(usize, Stamp)> {
 pub fn encode(kind: Kind, crc: u32, data: Option<&[u8]>, write: u8, out: &mut alloc::vec::Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; WORD]);
-    let mut varint = |tag: u8, mut value: u64| {
+    let mut field = |tag: u8, value: u64| {
         out.push(tag);
-        while value >= 0x80 {
-            out.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        out.push(value as u8);
+        varint::append(value, out);
     };
-    varint(0x08, kind as u64);
-    varint(0x10, u64::from(crc));
+    field(0x08, kind as u64);
+    field(0x10, u64::from(crc));
     if let Some(data) = data {
-        varint(0x1a, data.len() as u64);
+        field(0x1a, data.len() as u64);
         out.extend_from_slice(data);
     }
     let length = out.len() - start - WORD;

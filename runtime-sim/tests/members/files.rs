@@ -22,15 +22,9 @@ pub struct Frame {
 const ENTRY: u8 = 2;
 
 fn varint(bytes: &[u8], at: &mut usize) -> u64 {
-    let mut value = 0;
-    for shift in (0..).step_by(7) {
-        let byte = bytes[*at];
-        *at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            break;
-        }
-    }
+    let mut rest = &bytes[*at..];
+    let value = prost::encoding::decode_varint(&mut rest).unwrap();
+    *at = bytes.len() - rest.len();
     value
 }
 
