@@ -5,10 +5,11 @@
 use crate::{
     event::{Event, Happening},
     links::Frame,
+    mailbox::Mailbox,
     oneshot::oneshot,
     slot::Slot,
     transcript::Stir,
-    world::{Life, World, WorldHandle},
+    world::{Life, Machine, World, WorldHandle},
 };
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
 use detcd_driver::{Arrival, CallFailed, Inbound, Net, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut};
@@ -59,15 +60,7 @@ impl Net for SimNet {
     }
 
     async fn recv(&self) -> Arrival {
-        poll_fn(|cx| {
-            self.handle.enter(|world| {
-                if !world.is_alive(&self.life) {
-                    return Poll::Pending;
-                }
-                world.members[self.life.member].inbox.poll_next(cx)
-            })
-        })
-        .await
+        self.next_of(|machine| &mut machine.inbox).await
     }
 
     async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
@@ -107,22 +100,27 @@ impl Net for SimNet {
     }
 
     async fn next_stream(&self) -> Inbound {
-        self.recv_stream().await
+        self.next_of(|machine| &mut machine.streams).await
     }
 }
 
 impl SimNet {
+    /// Waits for the next item of one of this member's mailboxes. A dead member waits for ever.
+    async fn next_of<T>(&self, mailbox: fn(&mut Machine) -> &mut Mailbox<T>) -> T {
+        poll_fn(|cx| {
+            self.handle.enter(|world| {
+                if !world.is_alive(&self.life) {
+                    return Poll::Pending;
+                }
+                mailbox(&mut world.members[self.life.member]).poll_next(cx)
+            })
+        })
+        .await
+    }
+
     /// Carries a request or its answer over a link. A loss is noticed only at the deadline.
     async fn hop(&self, from: Slot, to: Slot, deadline: u64) -> Result<(), CallFailed> {
-        let arrival = self.handle.enter(|world| {
-            let now = world.now();
-            let World { links, link_rng, .. } = world;
-            let arrival = links.send(now, from, to, false, link_rng)[0];
-            if arrival.is_some() {
-                links.of_mut(from, to).arrived();
-            }
-            arrival
-        });
+        let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
         if let Some(at) = arrival {
             self.handle.nap_until(at.min(deadline)).await;
             while self.handle.enter(|world| world.links.of(from, to).is_clogged() && world.now() < deadline) {
@@ -138,6 +136,14 @@ impl SimNet {
 }
 
 impl World {
+    /// Draws when a call or a piece of a stream arrives; None if it is lost. It takes no room in the link's window.
+    pub(crate) fn draw_arrival(&mut self, from: Slot, to: Slot) -> Option<u64> {
+        let now = self.now();
+        let at = self.links.send(now, from, to, false, &mut self.link_rng)[0]?;
+        self.links.of_mut(from, to).arrived();
+        Some(at)
+    }
+
     fn send(&mut self, from: Slot, to: Slot, message: Box<raftpb::Message>) {
         let now = self.now();
         self.encoded.clear();
@@ -154,8 +160,7 @@ impl World {
         if !self.links.of(from, to).has_room() {
             return self.lose(from, to, "buffer full", "net: buffer full");
         }
-        let World { links, link_rng, .. } = self;
-        let [Some(at), again_at] = links.send(now, from, to, may_repeat, link_rng) else {
+        let [Some(at), again_at] = self.links.send(now, from, to, may_repeat, &mut self.link_rng) else {
             return if self.links.is_cut(from, to) {
                 self.lose(from, to, "cut", "net: message cut off")
             } else {

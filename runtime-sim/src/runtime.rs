@@ -3,7 +3,7 @@ use crate::{
     disk::SimDisk,
     event::{Event, Happening},
     net::SimNet,
-    sleep::Sleep,
+    sleep::{Deadline, Sleep},
     slot::Slot,
     world::{Life, Serve, Stop, TransferLeadership, World, WorldHandle},
 };
@@ -129,7 +129,7 @@ impl Runtime for Sim {
     }
 
     async fn sleep_until(&self, at: Moment) {
-        Sleep::new(self.handle.clone(), self.life.member, at).await;
+        Sleep::new(self.handle.clone(), Deadline::Member(self.life.member, at)).await;
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

@@ -1,4 +1,4 @@
-//! Sleeping by a member's clock, which can be set or stopped meanwhile.
+//! Sleeping by the world's time, or by a member's clock, which can be set or stopped meanwhile.
 use crate::{
     slot::Slot,
     timers::{Key, Timer},
@@ -11,18 +11,24 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Waits until a member's clock shows a moment. Whenever the clock is set the task is woken, and sleeps on until the
-/// time that is right then.
-pub(crate) struct Sleep {
+#[derive(Clone, Copy)]
+pub(crate) enum Deadline {
+    /// A time of the world, in nanoseconds.
+    World(u64),
+    /// A moment on this member's clock. Whenever the clock is set the task is woken, and sleeps on until the time that
+    /// is right then.
+    Member(Slot, Moment),
+}
+
+pub struct Sleep {
     handle: WorldHandle,
-    member: Slot,
-    at: Moment,
+    deadline: Deadline,
     key: Option<Key>,
 }
 
 impl Sleep {
-    pub fn new(handle: WorldHandle, member: Slot, at: Moment) -> Sleep {
-        Sleep { handle, member, at, key: None }
+    pub(crate) fn new(handle: WorldHandle, deadline: Deadline) -> Sleep {
+        Sleep { handle, deadline, key: None }
     }
 }
 
@@ -30,28 +36,30 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (member, at, key) = (self.member, self.at, self.key);
-        let (ready, key, stale) = self.handle.enter(|world| {
-            let clock = world.clock_of(member);
-            if clock.read(world.now()) >= at {
-                return (true, None, key.and_then(|key| world.timers.remove(key)));
-            }
-            let until = clock.world_ns(at);
-            match key {
-                Some(key) if key.at() == until => {
-                    world.timers.set_waker(key, cx.waker());
-                    (false, Some(key), None)
+        let (deadline, key) = (self.deadline, self.key);
+        let (key, stale) = self.handle.enter(|world| {
+            let until = match deadline {
+                Deadline::World(at) => (world.now() < at).then_some(at),
+                Deadline::Member(member, at) => {
+                    let clock = world.clock_of(member);
+                    (clock.read(world.now()) < at).then(|| clock.world_ns(at))
                 }
-                _ => {
-                    let stale = key.and_then(|key| world.timers.remove(key));
-                    (false, Some(world.add_timer(until, Timer::Alarm(member, cx.waker().clone()))), stale)
-                }
+            };
+            if let Some(key) = key.filter(|key| Some(key.at()) == until) {
+                world.timers.set_waker(key, cx.waker());
+                return (Some(key), None);
             }
+            let stale = key.and_then(|key| world.timers.remove(key));
+            let timer = || match deadline {
+                Deadline::World(_) => Timer::Wake(cx.waker().clone()),
+                Deadline::Member(member, _) => Timer::Alarm(member, cx.waker().clone()),
+            };
+            (until.map(|until| world.add_timer(until, timer())), stale)
         });
         // Outside the lock: a waker may hold the last reference to a task.
         drop(stale);
         self.key = key;
-        if ready { Poll::Ready(()) } else { Poll::Pending }
+        if key.is_none() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 

@@ -14,10 +14,7 @@ use detcd_driver::{
     pipe::{PipeIn, PipeOut, ack, pipe},
 };
 use detcd_proto::{Message as _, raftpb};
-use std::{
-    future::{pending, poll_fn},
-    task::Poll,
-};
+use std::future::pending;
 
 /// Unread pieces that a connection buffers.
 const PIECES_MAX: usize = 4;
@@ -39,18 +36,6 @@ impl World {
 }
 
 impl SimNet {
-    pub(crate) async fn recv_stream(&self) -> Inbound {
-        poll_fn(|cx| {
-            self.handle.enter(|world| {
-                if !world.is_alive(&self.life) {
-                    return Poll::Pending;
-                }
-                world.members[self.life.member].streams.poll_next(cx)
-            })
-        })
-        .await
-    }
-
     pub(crate) async fn send_stream(
         &self,
         message: raftpb::Message,
@@ -76,7 +61,7 @@ impl SimNet {
             return Err(StreamFailed::Broken);
         };
         let message = raftpb::Message::decode(head).expect("it was encoded just now");
-        let (tell, inbound_body) = pipe(PIECES_MAX);
+        let (writer, inbound_body) = pipe(PIECES_MAX);
         let (ack, receiver) = ack();
         let delay = self.handle.enter(|world| {
             world.observe(&Happening::Delivering { from, to, message: &message });
@@ -106,10 +91,10 @@ impl SimNet {
                         let is_same_life =
                             self.handle.enter(|world| world.is_up(to) && world.life_of(to) == life);
                         if carried.is_err() || !is_same_life {
-                            self.leave_hanging(from, to, tell);
+                            self.leave_hanging(from, to, writer);
                             return Err(StreamFailed::Broken);
                         }
-                        if tell.push(part).await.is_err() {
+                        if writer.push(part).await.is_err() {
                             return Err(StreamFailed::Broken);
                         }
                         if at >= bytes_max {
@@ -123,14 +108,14 @@ impl SimNet {
             }
         }
         if self.carry(from, to, index, at, &[]).await.is_err() {
-            self.leave_hanging(from, to, tell);
+            self.leave_hanging(from, to, writer);
             return Err(StreamFailed::Broken);
         }
-        tell.end();
+        writer.end();
         self.handle.enter(|world| world.count("net: stream arrived"));
-        let word = receiver.recv().await;
+        let answer = receiver.recv().await;
         self.carry(to, from, index, at, &[]).await.map_err(broken)?;
-        word.map_err(StreamFailed::Refused)
+        answer.map_err(StreamFailed::Refused)
     }
 
     /// Carries one piece over a link.
@@ -144,15 +129,7 @@ impl SimNet {
         });
         let deadline = begun + GIVE_UP_NS;
         loop {
-            let arrival = self.handle.enter(|world| {
-                let now = world.now();
-                let World { links, link_rng, .. } = world;
-                let arrival = links.send(now, from, to, false, link_rng)[0];
-                if arrival.is_some() {
-                    links.of_mut(from, to).arrived();
-                }
-                arrival
-            });
+            let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
             if let Some(at) = arrival {
                 self.handle.nap_until(at).await;
             }
@@ -177,11 +154,11 @@ impl SimNet {
     }
 
     /// Keeps the connection half-open if the link is cut: its reader must not notice.
-    fn leave_hanging(&self, from: Slot, to: Slot, tell: PipeIn) {
+    fn leave_hanging(&self, from: Slot, to: Slot, writer: PipeIn) {
         self.handle.enter(|world| {
             if world.links.is_cut(from, to) {
                 world.count("net: stream left hanging");
-                world.hanging.push(tell);
+                world.hanging.push(writer);
             }
         });
     }

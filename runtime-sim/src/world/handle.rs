@@ -6,7 +6,8 @@ use crate::{
     engine::{Clockwork, Engine, Time},
     links::Links,
     panics::{panic_text, take_place},
-    timers::{Key, Timer, Timers},
+    sleep::{Deadline, Sleep},
+    timers::{Key, Timers},
     transcript::Transcript,
 };
 use detcd_driver::Fault;
@@ -96,11 +97,12 @@ impl WorldHandle {
         matches!(&self.engine, Engine::Queue(queue) if queue.calls_members())
     }
 
-    pub fn nap_until(&self, at: u64) -> Nap {
-        Nap { handle: self.clone(), until: at, key: None }
+    /// Waits until a time of the world, in nanoseconds.
+    pub fn nap_until(&self, at: u64) -> Sleep {
+        Sleep::new(self.clone(), Deadline::World(at))
     }
 
-    pub fn nap(&self, ns: u64) -> Nap {
+    pub fn nap(&self, ns: u64) -> Sleep {
         self.nap_until(self.now().saturating_add(ns))
     }
 
@@ -305,45 +307,6 @@ impl Future for Guarded {
                 handle.enter(|world| world.panicked(life.member, life.number, &what, &place));
                 Poll::Pending
             }
-        }
-    }
-}
-
-/// Waits until a time of the world, in nanoseconds.
-pub struct Nap {
-    handle: WorldHandle,
-    until: u64,
-    key: Option<Key>,
-}
-
-impl Future for Nap {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (until, key) = (self.until, self.key);
-        let (ready, key, stale) = self.handle.enter(|world| {
-            if world.now() >= until {
-                return (true, None, key.and_then(|key| world.timers.remove(key)));
-            }
-            match key {
-                Some(key) => {
-                    world.timers.set_waker(key, cx.waker());
-                    (false, Some(key), None)
-                }
-                None => (false, Some(world.add_timer(until, Timer::Wake(cx.waker().clone()))), None),
-            }
-        });
-        // Outside the lock: a waker may hold the last reference to a task.
-        drop(stale);
-        self.key = key;
-        if ready { Poll::Ready(()) } else { Poll::Pending }
-    }
-}
-
-impl Drop for Nap {
-    fn drop(&mut self) {
-        if let Some(key) = self.key.take() {
-            self.handle.cancel(key);
         }
     }
 }
