@@ -36,17 +36,6 @@ impl Deadlines {
     /// A new leader starts to count down each lease's remaining seconds, with `extra` on top. The time of leases with
     /// more than `checkpoint_every` left is noted as often.
     pub fn promote(
-        now: Moment,
-        leases: impl Iterator<Item = (i64, i64)>,
-        extra: Span,
-        checkpoint_every: Span,
-        bugs: SeededBugs,
-    ) -> Deadlines {
-        Deadlines::promote_within(Limits::default(), now, leases, extra, checkpoint_every, bugs)
-    }
-
-    /// Like [`Deadlines::promote`], with other limits.
-    pub fn promote_within(
         limits: Limits,
         now: Moment,
         leases: impl Iterator<Item = (i64, i64)>,
@@ -225,7 +214,16 @@ mod tests {
     const NEVER: Span = Span::secs(u64::MAX / 1_000_000_000);
 
     fn counting(checkpoint_every: Span) -> Deadlines {
-        Deadlines::promote(at(0), [].into_iter(), Span::ZERO, checkpoint_every, SeededBugs::NONE)
+        Deadlines { checkpoint_every, ..Deadlines::default() }
+    }
+
+    fn promoted(
+        now: Moment,
+        leases: impl IntoIterator<Item = (i64, i64)>,
+        extra: Span,
+        bugs: SeededBugs,
+    ) -> Deadlines {
+        Deadlines::promote(Limits::default(), now, leases.into_iter(), extra, NEVER, bugs)
     }
 
     fn at(secs: u64) -> Moment {
@@ -261,13 +259,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_adds_an_election_timeout_to_every_lease() {
-        let deadlines = Deadlines::promote(
-            at(100),
-            [(1, 30), (2, 5)].into_iter(),
-            Span::secs(1),
-            NEVER,
-            SeededBugs::NONE,
-        );
+        let deadlines = promoted(at(100), [(1, 30), (2, 5)], Span::secs(1), SeededBugs::NONE);
         assert_eq!(deadlines.next(), Some(at(106)));
         assert_eq!(deadlines.remaining_secs(at(100), 1), Some(31));
     }
@@ -276,7 +268,7 @@ mod tests {
     #[test]
     fn expired_not_revoked_returns_a_lease_once() {
         let bugs = SeededBugs::only(SeededBug::ExpiredNotRevoked);
-        let mut deadlines = Deadlines::promote(at(0), [(5, 10)].into_iter(), Span::ZERO, NEVER, bugs);
+        let mut deadlines = promoted(at(0), [(5, 10)], Span::ZERO, bugs);
         assert_eq!(deadlines.expired(at(10), RETRY), [5]);
         deadlines.refused(at(11), 5);
         assert!(deadlines.expired(at(10_000), RETRY).is_empty() && deadlines.is_expired(at(10_000), 5));
@@ -285,7 +277,7 @@ mod tests {
     #[test]
     fn a_new_leader_spreads_leases_that_expire_together() {
         let leases = (1..=2000).map(|lease| (lease, 10));
-        let mut deadlines = Deadlines::promote(at(0), leases, Span::ZERO, NEVER, SeededBugs::NONE);
+        let mut deadlines = promoted(at(0), leases, Span::ZERO, SeededBugs::NONE);
         assert_eq!(deadlines.expired(at(10) + Span::millis(999), Span::secs(100)).len(), 500);
         assert_eq!(deadlines.next(), Some(at(11) + Span::millis(499)));
         let mut seen = 500;

@@ -41,7 +41,7 @@ impl Replica {
         let leases = self.state.leases.iter().map(left);
         let (extra, every) = (self.config.election_timeout, self.config.lease_checkpoint_interval);
         let (limits, bugs) = (self.config.limits, self.config.bugs);
-        self.deadlines = Some(Deadlines::promote_within(limits, now, leases, extra, every, bugs));
+        self.deadlines = Some(Deadlines::promote(limits, now, leases, extra, every, bugs));
     }
 
     /// Another member may lead and count now.

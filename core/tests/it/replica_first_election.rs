@@ -1,19 +1,14 @@
 //! The first election does not wait for a whole timeout once the other members are connected.
+use crate::one_member::member;
 use detcd_core::{
-    ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Span, wal::FOUNDING_TERM,
+    ClusterId, Config, Effect, Effects, Input, MemberId, Moment, Replica, Span, wal::FOUNDING_TERM,
 };
 
 const START: Moment = Moment(1_000_000_000);
 
 /// The time from the start until a member of three campaigns, whose peers connect at once.
 fn campaigns_after(seed: u64, advance: bool) -> Span {
-    let founder = |id| Member {
-        id: MemberId(id),
-        name: format!("m{id}"),
-        peer_urls: vec![format!("http://127.0.0.{id}:2380")],
-        client_urls: Vec::new(),
-        is_learner: false,
-    };
+    let founder = |id| member(id, &format!("m{id}"));
     let founders = vec![founder(1), founder(2), founder(3)];
     let config = Config {
         heartbeat_interval: Span::millis(500),

@@ -1,18 +1,11 @@
 //! While the disk takes long to begin the log, requests time out and the member does not spin.
-use detcd_core::{
-    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Span, Ticket,
-};
+use crate::one_member::member;
+use detcd_core::{ClientError, ClusterId, Config, Effect, Effects, Input, Moment, Replica, Span, Ticket};
 use detcd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 
 #[test]
 fn requests_time_out_while_the_log_does_not_begin() {
-    let me = Member {
-        id: MemberId(1),
-        name: "one".to_string(),
-        peer_urls: vec!["http://127.0.0.1:2380".to_string()],
-        client_urls: Vec::new(),
-        is_learner: false,
-    };
+    let me = member(1, "one");
     let config = Config::new(me.clone(), ClusterId(1), vec![me]);
     let timeout = config.request_timeout();
     let mut effects = Effects::default();

@@ -1,5 +1,5 @@
 //! Membership changes: which ones a replica rejects, and with which error.
-use crate::one_member::OneMember;
+use crate::one_member::{OneMember, member};
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order,
     Outcome, Replica, Reply, SeededBugs, Span, Ticket, replica::Recovered, wal,
@@ -29,17 +29,7 @@ impl One {
     }
 
     fn boot(names: &[&str], edit: impl FnOnce(&mut Config)) -> One {
-        let founders: Vec<Member> = names
-            .iter()
-            .zip(1..)
-            .map(|(name, id)| Member {
-                id: MemberId(id),
-                name: name.to_string(),
-                peer_urls: vec![format!("http://127.0.0.{id}:2380")],
-                client_urls: Vec::new(),
-                is_learner: false,
-            })
-            .collect();
+        let founders: Vec<Member> = names.iter().zip(1..).map(|(name, id)| member(id, name)).collect();
         let mut config = Config::new(founders[0].clone(), ClusterId(1), founders);
         edit(&mut config);
         let mut effects = Effects::default();
@@ -65,16 +55,8 @@ impl One {
                 Effect::Expelled => self.expelled += 1,
                 Effect::Released => self.released += 1,
                 Effect::Send { message, .. } => self.sent.push(*message),
-                Effect::Reply { .. }
-                | Effect::Publish(_)
-                | Effect::Tokens(_)
-                | Effect::WriteCheckpoint { .. }
-                | Effect::SendCheckpoint { .. }
-                | Effect::StageCheckpoint { .. }
-                | Effect::DropCheckpoint { .. }
-                | Effect::Forget { .. }
-                | Effect::Note(_) => {}
                 Effect::Halt { .. } => panic!("a request ended the member"),
+                _ => {}
             }
         }
         let later = persisted.and_then(|upto| self.turn(vec![Input::Persisted { upto }]));

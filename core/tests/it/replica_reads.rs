@@ -1,7 +1,8 @@
 //! Linearizable reads of a follower, and a change of the leader.
+use crate::one_member::member;
 use detcd_core::{
-    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Outcome, Replica,
-    SeededBugs, Ticket,
+    ClientError, ClusterId, Config, Effect, Effects, Input, MemberId, Moment, Outcome, Replica, SeededBugs,
+    Ticket,
 };
 use detcd_proto::raftpb::{Entry, Message, MessageType};
 
@@ -16,15 +17,8 @@ struct Follower {
 
 impl Follower {
     fn boot(bugs: SeededBugs) -> Follower {
-        let member = |id: u64| Member {
-            id: MemberId(id),
-            name: String::new(),
-            peer_urls: vec![format!("http://127.0.0.{id}:2380")],
-            client_urls: Vec::new(),
-            is_learner: false,
-        };
-        let members = vec![member(1), member(2), member(3)];
-        let config = Config { bugs, ..Config::new(member(2), ClusterId(1), members) };
+        let members = (1..=3).map(|id| member(id, "")).collect();
+        let config = Config { bugs, ..Config::new(member(2, ""), ClusterId(1), members) };
         let mut effects = Effects::default();
         let replica = Replica::boot(config, None, 1, NOW, &mut effects);
         let mut follower = Follower { replica, sent: Vec::new(), replies: Vec::new() };
@@ -55,18 +49,7 @@ impl Follower {
                 Effect::Persist { upto, .. } => persisted = Some(upto),
                 Effect::Reply { ticket, outcome } => self.replies.push((ticket, outcome)),
                 Effect::Send { message, .. } => self.sent.push(*message),
-                Effect::Publish(_)
-                | Effect::Tokens(_)
-                | Effect::Peers { .. }
-                | Effect::Expelled
-                | Effect::Released
-                | Effect::Halt { .. }
-                | Effect::WriteCheckpoint { .. }
-                | Effect::SendCheckpoint { .. }
-                | Effect::StageCheckpoint { .. }
-                | Effect::DropCheckpoint { .. }
-                | Effect::Forget { .. }
-                | Effect::Note(_) => {}
+                _ => {}
             }
         }
         if let Some(upto) = persisted {

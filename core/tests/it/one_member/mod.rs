@@ -9,7 +9,17 @@ use detcd_proto::{
     raftpb::{Message, MessageType},
 };
 
-/// Member 1, one or with two others that agree to everything.
+pub fn member(id: u64, name: &str) -> Member {
+    Member {
+        id: MemberId(id),
+        name: name.to_string(),
+        peer_urls: vec![format!("http://127.0.0.{id}:2380")],
+        client_urls: Vec::new(),
+        is_learner: false,
+    }
+}
+
+/// Member 1, alone or with two others that agree to everything.
 pub struct OneMember {
     pub config: Config,
     pub replica: Replica,
@@ -33,15 +43,8 @@ pub struct OneMember {
 
 impl OneMember {
     pub fn boot_with(members: u64, bugs: SeededBugs) -> OneMember {
-        let member = |id: u64| Member {
-            id: MemberId(id),
-            name: "one".to_string(),
-            peer_urls: vec![format!("http://127.0.0.{id}:2380")],
-            client_urls: Vec::new(),
-            is_learner: false,
-        };
-        let founders = (1..=members).map(member).collect();
-        let config = Config { bugs, ..Config::new(member(1), ClusterId(1), founders) };
+        let founders = (1..=members).map(|id| member(id, "one")).collect();
+        let config = Config { bugs, ..Config::new(member(1, "one"), ClusterId(1), founders) };
         OneMember::start(config, Vec::new())
     }
 
@@ -102,18 +105,9 @@ impl OneMember {
                     Err(error) => self.errors.push(error),
                 },
                 Effect::Send { message, .. } => heard.extend(self.answered(&message)),
-                Effect::Publish(_)
-                | Effect::Tokens(_)
-                | Effect::Peers { .. }
-                | Effect::Expelled
-                | Effect::Released
-                | Effect::WriteCheckpoint { .. }
-                | Effect::SendCheckpoint { .. }
-                | Effect::StageCheckpoint { .. }
-                | Effect::DropCheckpoint { .. }
-                | Effect::Forget { .. } => {}
                 Effect::Halt { why } => self.halted = Some(why),
                 Effect::Note(note) => self.notes.push(note.to_string()),
+                _ => {}
             }
         }
         if !heard.is_empty() {
