@@ -10,6 +10,8 @@
 //! `command → query → {view, store}` · `checkpoint → {raft, state, wal, view}` · `watch → view` · `store → tree`. `raft`
 //! does not look inside entries; `store` does not know Raft; `watch` and `query` do not know the replica. `saved` is a
 //! trait of everything that is state.
+//!
+//! This crate is internal to detcd: its API can change in any release.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -31,6 +33,7 @@ pub mod lease;
 pub mod limits;
 pub mod line;
 pub mod note;
+mod old_names;
 pub mod query;
 pub mod quota;
 pub mod raft;
@@ -63,9 +66,5 @@ pub use seeded_bug::{SeededBug, SeededBugs};
 pub use time::{Moment, Span};
 pub use view::{RaftStatus, StateUpdate, View};
 
-/// The names of version 0.1.0, for programs written against it.
 #[doc(hidden)]
-pub use self::{
-    error as refusal, error::ClientError as Refusal, seeded_bug as plant, seeded_bug::SeededBug as Plant,
-    seeded_bug::SeededBugs as Plants, view::RaftStatus as Standing, view::StateUpdate as Edition,
-};
+pub use old_names::*;

@@ -4,6 +4,8 @@
 //! `turn` calls the core, and `effect_executor` starts the effects. `log_writer`, `checkpoint_writer`, `snapshot_transfer`
 //! and `peers` report what disk and network have done. `front` has one method for each call of a client. `watch_hubs` serves
 //! watchers. Nothing here decides anything about Raft, leases or keys.
+//!
+//! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
 
 mod checkpoint_files;
@@ -23,6 +25,7 @@ mod mailbox;
 mod mapped_files;
 pub mod meters;
 mod node;
+mod old_names;
 mod outbox;
 mod peers;
 mod pending_requests;
@@ -55,6 +58,5 @@ pub use runtime::{
     StreamFailed, Versions,
 };
 
-/// The names of version 0.1.0, for programs written against it.
 #[doc(hidden)]
-pub use self::{PolledNode as Seat, start_polled as seat, start_polled_with as seat_with};
+pub use old_names::*;

@@ -5,7 +5,7 @@ use crate::{
     world::WorldHandle,
 };
 use detcd_core::Moment;
-use detcd_driver::{Arrival, Runtime, Seat};
+use detcd_driver::{Arrival, PolledNode, Runtime};
 use std::{
     collections::VecDeque,
     future::Future,
@@ -15,7 +15,7 @@ use std::{
 
 struct Turns {
     sim: Sim,
-    member: Seat<Sim>,
+    member: PolledNode<Sim>,
     arrivals: VecDeque<Arrival>,
     timer: Option<Alarm>,
 }
@@ -30,7 +30,7 @@ struct Alarm {
 
 impl Sim {
     /// Runs this member from now on.
-    pub fn drive(&self, member: Seat<Sim>) {
+    pub fn drive(&self, member: PolledNode<Sim>) {
         let turns = Turns { sim: self.clone(), member, arrivals: VecDeque::new(), timer: None };
         self.spawn("seat", turns);
     }

@@ -6,6 +6,8 @@
 //! every event goes into the transcript, so two runs of one seed can be compared byte by byte.
 //!
 //! Not in here: which faults happen when, and the checkers. They belong to a run (`simtests`).
+//!
+//! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod chance;
@@ -22,6 +24,7 @@ pub mod links;
 mod mailbox;
 mod net;
 mod nodes;
+mod old_names;
 mod oneshot;
 mod panics;
 mod runtime;
@@ -45,11 +48,5 @@ pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};
 pub use world::{Observer, RecordLife, Setup, Violation, World, WorldHandle};
 
-/// The names of version 0.1.0, for programs written against it.
 #[doc(hidden)]
-pub use self::{
-    chance::Rng as Dice,
-    choices::{self as tape, RecordedChoices as Tape},
-    oneshot::{Receiver as Asked, Sender as Answer, oneshot as answer},
-    world::{Violation as Trouble, WorldHandle as Stage},
-};
+pub use old_names::*;

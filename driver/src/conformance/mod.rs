@@ -22,9 +22,8 @@ pub use secrets::secrets;
 pub use streams::streams;
 pub use tasks::tasks;
 
-/// The name of version 0.1.0.
 #[doc(hidden)]
-pub use links::Participant as Stand;
+pub use crate::old_names::of_conformance::*;
 
 use crate::Runtime;
 use detcd_core::Span;
