@@ -7,21 +7,23 @@ use detcd_core::checkpoint::snap;
 pub use snap::FOLDER;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Named {
+pub enum FileKind {
     /// A file of the checkpoint at this index.
-    Part(u64),
+    Checkpoint(u64),
     /// A temporary name. At start, such a file is incomplete.
     Draft,
 }
 
-impl Named {
+impl FileKind {
     /// None for a file that this member did not write.
-    pub fn parse(name: &str) -> Option<Named> {
+    pub fn parse(name: &str) -> Option<FileKind> {
         if name.starts_with(snap::DRAFT) {
-            return Some(Named::Draft);
+            return Some(FileKind::Draft);
         }
         let image = name.strip_suffix(".sums").unwrap_or(name);
-        snap::parse_image_name(image).or(snap::parse_name(name).map(|(_, index)| index)).map(Named::Part)
+        snap::parse_image_name(image)
+            .or(snap::parse_name(name).map(|(_, index)| index))
+            .map(FileKind::Checkpoint)
     }
 }
 
@@ -60,14 +62,14 @@ mod tests {
     fn names_are_etcds_and_read_back() {
         assert_eq!(image(0x1f), "member/snap/000000000000001f.snap.db");
         assert_eq!(snap(2, 0x1f), "member/snap/0000000000000002-000000000000001f.snap");
-        let read = |path: &str| Named::parse(path.strip_prefix("member/snap/").unwrap());
+        let read = |path: &str| FileKind::parse(path.strip_prefix("member/snap/").unwrap());
         for path in [image(7), sums(7), snap(3, 7)] {
-            assert_eq!(read(&path), Some(Named::Part(7)), "{path}");
-            assert_eq!(read(&draft(&path)), Some(Named::Draft));
+            assert_eq!(read(&path), Some(FileKind::Checkpoint(7)), "{path}");
+            assert_eq!(read(&draft(&path)), Some(FileKind::Draft));
             assert_eq!(read(&broken(&path)), None);
         }
         for other in ["db", "db.tmp.123", "7.snap.db", "", "000000000000001F.snap.db", "x-y.snap", "7.sums"] {
-            assert_eq!(Named::parse(other), None, "{other}");
+            assert_eq!(FileKind::parse(other), None, "{other}");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! matter: a file is synced before it gets its name, and the core is told after the folder is synced.
 use crate::{
     Disk, Fault, File, Level, Runtime,
-    checkpoint_files::{self as files, Named},
+    checkpoint_files::{self as files, FileKind},
     latch::Latch,
     log_writer::{self, path},
     mailbox::Mailbox,
@@ -245,7 +245,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         let mut removed = Vec::new();
         for name in self.list(files::FOLDER).await {
             let path = format!("{}/{name}", files::FOLDER);
-            if let Some(Named::Part(index)) = Named::parse(&name)
+            if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
                 && index < below
                 && self.remove(&path).await
             {

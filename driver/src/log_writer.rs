@@ -15,7 +15,7 @@ pub struct Write {
     pub bytes: Bytes,
 }
 
-pub struct Open<F> {
+pub struct OpenSegment<F> {
     pub segment: SegmentName,
     pub file: F,
     /// The durable length. The file has no bytes beyond it between writes.
@@ -61,7 +61,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<Open<<R::Disk as Disk>::File>>) {
+pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<OpenSegment<<R::Disk as Disk>::File>>) {
     let LogWriter { rt, work, inbox, .. } = &writer;
     let mut batch = Vec::new();
     while work.recv_batch(&mut batch, 1).await {
@@ -108,12 +108,12 @@ pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<Open<<R::Dis
 impl<R: Runtime> LogWriter<R> {
     async fn write(
         &self,
-        open: &mut Option<Open<<R::Disk as Disk>::File>>,
+        open: &mut Option<OpenSegment<<R::Disk as Disk>::File>>,
         write: &Write,
     ) -> Result<(), Failed> {
         let (rt, meters) = (&self.rt, &self.meters);
         match open {
-            Some(Open { segment, file, length }) if *segment == write.segment => {
+            Some(OpenSegment { segment, file, length }) if *segment == write.segment => {
                 let begun = rt.now();
                 if let Err(error) = file.append(write.bytes.clone()).await {
                     if !is_full(&error) {
@@ -138,7 +138,7 @@ impl<R: Runtime> LogWriter<R> {
     }
 
     /// Syncs the first record before the rename, so that a named segment always has a complete head.
-    async fn begin(&self, write: &Write) -> Result<Open<<R::Disk as Disk>::File>, Failed> {
+    async fn begin(&self, write: &Write) -> Result<OpenSegment<<R::Disk as Disk>::File>, Failed> {
         let (name, temporary) = (path(write.segment), format!("{FOLDER}/{}.tmp", write.segment));
         let disk = self.rt.disk();
         let full = |error| if is_full(&error) { Failed::Full(error) } else { Failed::Unsure(error) };
@@ -157,6 +157,6 @@ impl<R: Runtime> LogWriter<R> {
             disk.sync_dir("").await?;
         }
         let file = disk.open(&name).await?;
-        Ok(Open { segment: write.segment, file, length: write.bytes.len() as u64 })
+        Ok(OpenSegment { segment: write.segment, file, length: write.bytes.len() as u64 })
     }
 }

@@ -108,13 +108,13 @@ pub async fn start_polled_with<R: Runtime>(
 }
 
 /// The member and its loops, which do not run yet. The tasks that write to its disk do.
-type Parts<R> = (Node<R>, Turns<R>, Vec<HubTurns<R>>);
+type Assembled<R> = (Node<R>, Turns<R>, Vec<HubTurns<R>>);
 
 async fn assemble<R: Runtime>(
     rt: &R,
     config: Config,
     authentication: Authentication,
-) -> Result<Parts<R>, Fault> {
+) -> Result<Assembled<R>, Fault> {
     let limits = config.limits;
     limits.check().map_err(Fault)?;
     let mapped = MappedFiles::default();
@@ -409,13 +409,13 @@ impl<R: Runtime> Node<R> {
         let (meters, rt, operation) = (&self.0.meters, &self.0.rt, tally::operation(&request));
         let begun = rt.now();
         let pending = meters.proposal();
-        let (outcome, passage) = self.0.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
+        let (outcome, timing) = self.0.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
         drop(pending);
         rt.note_steps(&[
             (Step::Receive, begun),
-            (Step::Queue, passage.taken),
-            (Step::Replicate, passage.answered.begun),
-            (Step::Apply, passage.answered.ended),
+            (Step::Queue, timing.taken),
+            (Step::Replicate, timing.answered.begun),
+            (Step::Apply, timing.answered.ended),
         ]);
         meters.answered(operation, outcome.as_ref().map(|_| ()), rt.now() - begun);
         outcome
@@ -424,8 +424,8 @@ impl<R: Runtime> Node<R> {
     /// Waits until [`Node::latest`] is linearizable: at least as new as every request that was answered before this
     /// call.
     pub(crate) async fn read_point(&self) -> Result<(), ClientError> {
-        let (outcome, passage) = self.0.pending.ask_timed(|ticket| Input::ReadPoint { ticket }).await;
-        self.0.rt.note_steps(&[(Step::Queue, passage.taken), (Step::Confirm, passage.answered.begun)]);
+        let (outcome, timing) = self.0.pending.ask_timed(|ticket| Input::ReadPoint { ticket }).await;
+        self.0.rt.note_steps(&[(Step::Queue, timing.taken), (Step::Confirm, timing.answered.begun)]);
         match outcome.inspect_err(|error| self.0.meters.read_failed(error))? {
             Reply::ReadPoint => Ok(()),
             other => unreachable!("a read point was answered with {other:?}"),

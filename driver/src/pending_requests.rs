@@ -35,12 +35,12 @@ struct Slots {
 struct Slot {
     generation: u32,
     state: State,
-    passage: Passage,
+    timing: Timing,
 }
 
 /// When a request passed through the core. Zero for turns that did not take place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Passage {
+pub struct Timing {
     /// Beginning of the turn that took the request.
     pub taken: Moment,
     /// The turn that answered it.
@@ -75,10 +75,10 @@ impl PendingRequests {
     }
 
     /// Like [`PendingRequests::ask`], and tells when the request was taken and answered.
-    pub async fn ask_timed(&self, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Passage) {
+    pub async fn ask_timed(&self, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
         match self.ticket(false) {
             Some(answer) => self.send(answer, input).await,
-            None => (Err(ClientError::Stopped), Passage::default()),
+            None => (Err(ClientError::Stopped), Timing::default()),
         }
     }
 
@@ -88,13 +88,13 @@ impl PendingRequests {
         self.send(answer, input).await.0
     }
 
-    async fn send(&self, answer: Answer, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Passage) {
+    async fn send(&self, answer: Answer, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
         let error = match self.inbox.push(input(answer.ticket)) {
             Ok(()) => return answer.await,
             Err(Refused::Full) => ClientError::TooManyRequests,
             Err(Refused::Closed) => ClientError::Stopped,
         };
-        (Err(error), Passage::default())
+        (Err(error), Timing::default())
     }
 
     /// Notes that a turn that began `now` takes these requests.
@@ -106,7 +106,7 @@ impl PendingRequests {
         let mut slots = self.lock();
         for ticket in tickets {
             if let Some(slot) = slots.find(ticket) {
-                slot.passage.taken = now;
+                slot.timing.taken = now;
             }
         }
     }
@@ -116,7 +116,7 @@ impl PendingRequests {
         let waker = {
             let mut slots = self.lock();
             let Some(slot) = slots.find(ticket) else { return };
-            slot.passage.answered = turn;
+            slot.timing.answered = turn;
             match std::mem::replace(&mut slot.state, State::Done(outcome)) {
                 State::Waiting(waker) => waker,
                 State::Free | State::Done(_) => unreachable!("one reply for one ticket"),
@@ -163,12 +163,12 @@ impl PendingRequests {
             return None;
         }
         let index = slots.free.pop().unwrap_or_else(|| {
-            slots.slots.push(Slot { generation: 0, state: State::Free, passage: Passage::default() });
+            slots.slots.push(Slot { generation: 0, state: State::Free, timing: Timing::default() });
             u32::try_from(slots.slots.len() - 1).expect("the inbox is bounded far below four billion")
         });
         let slot = &mut slots.slots[index as usize];
         slot.state = State::Waiting(None);
-        slot.passage = Passage::default();
+        slot.timing = Timing::default();
         let ticket = Ticket(u64::from(slot.generation) << 32 | u64::from(index));
         Some(Answer { pending: self.clone(), ticket })
     }
@@ -207,7 +207,7 @@ struct Answer {
 }
 
 impl Future for Answer {
-    type Output = (Outcome, Passage);
+    type Output = (Outcome, Timing);
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut slots = self.pending.lock();
@@ -219,7 +219,7 @@ impl Future for Answer {
                 let State::Done(outcome) = std::mem::replace(&mut slot.state, State::Free) else {
                     unreachable!("not polled again after its answer");
                 };
-                return Poll::Ready((outcome, slot.passage));
+                return Poll::Ready((outcome, slot.timing));
             }
         }
         Poll::Pending

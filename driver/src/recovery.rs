@@ -4,10 +4,10 @@
 //! was wrong.
 use crate::{
     Disk, Fault, File, Level, Runtime,
-    checkpoint_files::{self as files, Named},
+    checkpoint_files::{self as files, FileKind},
     damage,
     image::{Image, Unusable},
-    log_writer::{FOLDER, Open, path},
+    log_writer::{FOLDER, OpenSegment, path},
     mapped_files::MappedFiles,
 };
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use std::{
 };
 
 /// The recovered state, and the last segment of the log, open at its end.
-pub type Found<F> = (Recovered, Open<F>);
+pub type Recovery<F> = (Recovered, OpenSegment<F>);
 
 /// The images that large values are parts of.
 pub type Files<R> = MappedFiles<<<R as Runtime>::Disk as Disk>::File>;
@@ -37,10 +37,10 @@ pub async fn recover<R: Runtime>(
     rt: &R,
     mapped: &Files<R>,
     config: &Config,
-) -> Result<Option<Found<<R::Disk as Disk>::File>>, Fault> {
+) -> Result<Option<Recovery<<R::Disk as Disk>::File>>, Fault> {
     let disk = rt.disk();
     let (mut segments, mut broken) = (Vec::new(), Vec::new());
-    for name in disk.list(FOLDER).await.map_err(trouble("listing", FOLDER))? {
+    for name in disk.list(FOLDER).await.map_err(fault("listing", FOLDER))? {
         if let Some(segment) = SegmentName::parse(&name) {
             segments.push(segment);
         } else if name.ends_with(".tmp") {
@@ -58,13 +58,13 @@ pub async fn recover<R: Runtime>(
     let (mut open, mut end) = (None, Bytes::new());
     for segment in kept.iter().copied() {
         let name = path(segment);
-        let mut file = disk.open(&name).await.map_err(trouble("opening", &name))?;
-        let length = file.len().await.map_err(trouble("reading", &name))?;
-        let bytes = file.read_at(0, usize::MAX).await.map_err(trouble("reading", &name))?;
+        let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
+        let length = file.len().await.map_err(fault("reading", &name))?;
+        let bytes = file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?;
         if let Err(why) = reader.shared_segment(segment, &bytes, segment == last) {
             return Err(damage::of_log(&why, reader, &bytes, last));
         }
-        open = Some(Open { segment, file, length });
+        open = Some(OpenSegment { segment, file, length });
         end = bytes;
     }
     let mut log = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
@@ -79,7 +79,7 @@ pub async fn recover<R: Runtime>(
             rt.log(Level::Warn, line);
             keep_broken(rt, &name, &end, broken.contains(&last)).await;
         }
-        open.file.truncate(tail.good_bytes).await.map_err(trouble("cutting", &name))?;
+        open.file.truncate(tail.good_bytes).await.map_err(fault("cutting", &name))?;
         open.length = tail.good_bytes;
         if tail.torn {
             rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
@@ -87,9 +87,9 @@ pub async fn recover<R: Runtime>(
     }
     // The log may contain records that were read back but never synced: the process can die while the machine stays
     // up. They count from now on.
-    open.file.sync().await.map_err(trouble("syncing", &name))?;
+    open.file.sync().await.map_err(fault("syncing", &name))?;
     for folder in [FOLDER, "member", ""] {
-        disk.sync_dir(folder).await.map_err(trouble("syncing", folder))?;
+        disk.sync_dir(folder).await.map_err(fault("syncing", folder))?;
     }
     // The kept segments are durable now.
     for segment in segments.iter().take(segments.len() - kept.len()) {
@@ -135,7 +135,7 @@ async fn load_checkpoint<R: Runtime>(
     log: &mut Replayed,
     config: &Config,
 ) -> Result<Option<Restored>, Fault> {
-    let names = rt.disk().list(files::FOLDER).await.map_err(trouble("listing", files::FOLDER))?;
+    let names = rt.disk().list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
     let mut parts: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     let mut folder = Folder::default();
     if has_backend(rt.disk(), &names).await? {
@@ -143,9 +143,9 @@ async fn load_checkpoint<R: Runtime>(
     }
     for name in names {
         let path = format!("{}/{name}", files::FOLDER);
-        match Named::parse(&name) {
-            Some(Named::Part(index)) => parts.entry(index).or_default().push(path),
-            Some(Named::Draft) => remove(rt, &path).await?,
+        match FileKind::parse(&name) {
+            Some(FileKind::Checkpoint(index)) => parts.entry(index).or_default().push(path),
+            Some(FileKind::Draft) => remove(rt, &path).await?,
             None => {}
         }
     }
@@ -223,7 +223,7 @@ async fn load_checkpoint<R: Runtime>(
         for path in paths {
             if broken.contains(&index) {
                 let aside = files::broken(&path);
-                rt.disk().rename(&path, &aside).await.map_err(trouble("renaming", &path))?;
+                rt.disk().rename(&path, &aside).await.map_err(fault("renaming", &path))?;
                 rt.log(Level::Warn, Line::new("renamed corrupted snapshot file").with("path", aside));
             } else if log.starts().all(|start| start.index != index) {
                 remove(rt, &path).await?;
@@ -318,12 +318,12 @@ async fn has_backend(disk: &impl Disk, names: &[String]) -> Result<bool, Fault> 
         return Ok(false);
     }
     let name = files::backend();
-    let mut file = disk.open(&name).await.map_err(trouble("opening", &name))?;
-    Ok(file.len().await.map_err(trouble("reading", &name))? > 0)
+    let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
+    Ok(file.len().await.map_err(fault("reading", &name))? > 0)
 }
 
 async fn remove<R: Runtime>(rt: &R, name: &str) -> Result<(), Fault> {
-    rt.disk().remove(name).await.map_err(trouble("removing", name))
+    rt.disk().remove(name).await.map_err(fault("removing", name))
 }
 
 /// Bytes of a segment that are read to find its owner; the head is far shorter.
@@ -331,21 +331,21 @@ const HEAD_BYTES: usize = 4096;
 
 /// The member and cluster that the log on this disk belongs to; None if there is no log yet. Reads nothing else.
 pub async fn owner(disk: &impl Disk) -> Result<Option<(MemberId, ClusterId)>, Fault> {
-    let names = disk.list(FOLDER).await.map_err(trouble("listing", FOLDER))?;
+    let names = disk.list(FOLDER).await.map_err(fault("listing", FOLDER))?;
     let Some(first) = names.iter().filter_map(|name| SegmentName::parse(name)).min() else {
         // A checkpoint without a log: starting a new log would silently discard the state.
-        let names = disk.list(files::FOLDER).await.map_err(trouble("listing", files::FOLDER))?;
+        let names = disk.list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
         let has_image = names.iter().any(|name| snap::parse_image_name(name).is_some());
         let has_state = has_image || has_backend(disk, &names).await?;
         return if has_state { Err(damage::of_missing_log()) } else { Ok(None) };
     };
     let name = path(first);
-    let mut file = disk.open(&name).await.map_err(trouble("opening", &name))?;
-    let head = file.read_at(0, HEAD_BYTES).await.map_err(trouble("reading", &name))?;
+    let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
+    let head = file.read_at(0, HEAD_BYTES).await.map_err(fault("reading", &name))?;
     let owner = wal::owner(&head).ok_or_else(|| damage::of_head(&name))?;
     Ok(Some((MemberId(owner.node_id), ClusterId(owner.cluster_id))))
 }
 
-fn trouble<'a>(doing: &'a str, name: &'a str) -> impl Fn(io::Error) -> Fault + 'a {
+fn fault<'a>(doing: &'a str, name: &'a str) -> impl Fn(io::Error) -> Fault + 'a {
     move |error| Fault(format!("{doing} {name}: {error}"))
 }

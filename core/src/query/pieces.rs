@@ -113,7 +113,7 @@ impl Pieces {
         });
         Some(match end {
             None => RangeResponse { kvs, ..RangeResponse::default() },
-            Some(End { more, count }) => {
+            Some(Summary { more, count }) => {
                 RangeResponse { header: header(self.keyspace.revision()), kvs, more, count }
             }
         })
@@ -127,13 +127,13 @@ impl Pieces {
             return into.end(more, count);
         }
         let keys_only = self.request.keys_only;
-        if let Some(End { more, count }) = self.visit(rest, |record| into.pair(record, keys_only)) {
+        if let Some(Summary { more, count }) = self.visit(rest, |record| into.pair(record, keys_only)) {
             into.end(more, count);
         }
     }
 
     /// Passes the next pairs to `take`, which returns their lengths.
-    fn visit(&mut self, rest: KeyRange, mut take: impl FnMut(&Record) -> usize) -> Option<End> {
+    fn visit(&mut self, rest: KeyRange, mut take: impl FnMut(&Record) -> usize) -> Option<Summary> {
         let most = self.pairs_max.min(self.wanted);
         let (mut taken, mut bytes) = (0, 0);
         let records = self.keyspace.range(&rest, self.request.revision);
@@ -160,12 +160,12 @@ impl Pieces {
         }
         let more = rest.is_some();
         let cut = rest.map_or(0, |rest| self.keyspace.count(&rest, self.request.revision));
-        Some(End { more, count: (self.given + cut) as i64 })
+        Some(Summary { more, count: (self.given + cut) as i64 })
     }
 }
 
 /// The end of a response.
-struct End {
+struct Summary {
     more: bool,
     count: i64,
 }

@@ -19,24 +19,24 @@ pub fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, Clien
 
 /// [`range`] for a revision that is known to be readable.
 pub(crate) fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
-    let Found { records, more, count } = find(keyspace, request);
+    let Matches { records, more, count } = find(keyspace, request);
     let pair = if request.keys_only { Record::to_kv_without_value } else { Record::to_kv };
     let kvs = records.into_iter().map(pair).collect();
     RangeResponse { header: header(keyspace.revision()), kvs, more, count }
 }
 
 /// The pairs of a response, in its order.
-pub(super) struct Found<'a> {
+pub(super) struct Matches<'a> {
     pub records: Vec<&'a Record>,
     pub more: bool,
     pub count: i64,
 }
 
-pub(super) fn find<'a>(keyspace: &'a Keyspace, request: &RangeRequest) -> Found<'a> {
+pub(super) fn find<'a>(keyspace: &'a Keyspace, request: &RangeRequest) -> Matches<'a> {
     let interval = KeyRange::new(request.key.clone(), request.range_end.clone());
     let at = request.revision;
     if request.count_only {
-        return Found { records: Vec::new(), more: false, count: keyspace.count(&interval, at) as i64 };
+        return Matches { records: Vec::new(), more: false, count: keyspace.count(&interval, at) as i64 };
     }
 
     let order = Order::of(request);
@@ -62,7 +62,7 @@ pub(super) fn find<'a>(keyspace: &'a Keyspace, request: &RangeRequest) -> Found<
         if limit.is_none() && !has_filters(request) { found.len() } else { keyspace.count(&interval, at) };
     let more = limit.is_some_and(|limit| found.len() > limit);
     found.truncate(limit.unwrap_or(usize::MAX));
-    Found { records: found, more, count: count as i64 }
+    Matches { records: found, more, count: count as i64 }
 }
 
 /// The maximum number of pairs, if there is one.

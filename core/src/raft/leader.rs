@@ -130,10 +130,10 @@ impl Raft {
         if is_disk_stuck && others_suffice {
             // Its heartbeats would keep the others from electing a leader whose disk works.
             self.notes.push(Note::DiskStuck { term: self.ballot.term });
-            return self.hand_over_lead(now);
+            return self.step_down_for_successor(now);
         }
         if !self.may_campaign() {
-            return self.hand_over_lead(now);
+            return self.step_down_for_successor(now);
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.progress.iter_mut().for_each(|(_, progress)| progress.begin_check());
@@ -141,7 +141,7 @@ impl Raft {
     }
 
     /// Steps down and asks the best suited voter to campaign at once.
-    fn hand_over_lead(&mut self, now: Moment) {
+    fn step_down_for_successor(&mut self, now: Moment) {
         if let Some(target) = self.transfer_target(|_| true) {
             self.send(message::to(MessageType::MsgTimeoutNow, target));
         }

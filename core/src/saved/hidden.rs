@@ -77,14 +77,14 @@ impl Hider {
             let (this, rest) = core::mem::take(&mut message).split_at_mut(end);
             let bytes = &mut this[content..];
             match schema.0.iter().find(|(number, _)| *number == field) {
-                Some((_, Place::Value)) => self.hide_value(bytes),
-                Some((_, Place::Text)) => self.hide_text(bytes),
-                Some((_, Place::Within(schema))) => self.hide_in(bytes, schema),
-                Some((_, Place::Unless(types))) => {
+                Some((_, Field::Value)) => self.hide_value(bytes),
+                Some((_, Field::Text)) => self.hide_text(bytes),
+                Some((_, Field::Within(schema))) => self.hide_in(bytes, schema),
+                Some((_, Field::Unless(types))) => {
                     has_requests = this.last().is_none_or(|number| !types.contains(number));
                 }
-                Some((_, Place::Requests(schema))) if has_requests => self.hide_in(bytes, schema),
-                Some((_, Place::Requests(_))) | None => {}
+                Some((_, Field::Requests(schema))) if has_requests => self.hide_in(bytes, schema),
+                Some((_, Field::Requests(_))) | None => {}
             }
             message = rest;
         }
@@ -116,9 +116,9 @@ fn next_field(message: &[u8]) -> Option<(u32, usize, usize)> {
 }
 
 /// The fields of a message that have something to hide, or messages that have.
-pub(super) struct Schema(&'static [(u32, Place)]);
+pub(super) struct Schema(&'static [(u32, Field)]);
 
-enum Place {
+enum Field {
     Value,
     Text,
     Within(&'static Schema),
@@ -130,36 +130,36 @@ enum Place {
 pub(super) static NOTHING: Schema = Schema(&[]);
 
 pub(super) static REQUEST: Schema = Schema(&[
-    (4, Place::Within(&PUT)),
-    (6, Place::Within(&TXN)),
-    (1012, Place::Within(&AUTHENTICATE)),
-    (1100, Place::Within(&USER_ADD)),
-    (1103, Place::Within(&CHANGE_PASSWORD)),
+    (4, Field::Within(&PUT)),
+    (6, Field::Within(&TXN)),
+    (1012, Field::Within(&AUTHENTICATE)),
+    (1100, Field::Within(&USER_ADD)),
+    (1103, Field::Within(&CHANGE_PASSWORD)),
 ]);
-static PUT: Schema = Schema(&[(2, Place::Value)]);
+static PUT: Schema = Schema(&[(2, Field::Value)]);
 static TXN: Schema =
-    Schema(&[(1, Place::Within(&COMPARE)), (2, Place::Within(&REQUEST_OP)), (3, Place::Within(&REQUEST_OP))]);
-static COMPARE: Schema = Schema(&[(7, Place::Value)]);
-static REQUEST_OP: Schema = Schema(&[(2, Place::Within(&PUT)), (4, Place::Within(&TXN))]);
-static AUTHENTICATE: Schema = Schema(&[(2, Place::Text), (3, Place::Text)]);
-static USER_ADD: Schema = Schema(&[(2, Place::Text), (4, Place::Text)]);
-static CHANGE_PASSWORD: Schema = Schema(&[(2, Place::Text), (3, Place::Text)]);
+    Schema(&[(1, Field::Within(&COMPARE)), (2, Field::Within(&REQUEST_OP)), (3, Field::Within(&REQUEST_OP))]);
+static COMPARE: Schema = Schema(&[(7, Field::Value)]);
+static REQUEST_OP: Schema = Schema(&[(2, Field::Within(&PUT)), (4, Field::Within(&TXN))]);
+static AUTHENTICATE: Schema = Schema(&[(2, Field::Text), (3, Field::Text)]);
+static USER_ADD: Schema = Schema(&[(2, Field::Text), (4, Field::Text)]);
+static CHANGE_PASSWORD: Schema = Schema(&[(2, Field::Text), (3, Field::Text)]);
 
 /// Other entries are membership changes.
-pub(super) static ENTRY: Schema = Schema(&[(1, Place::Unless(&[1, 2])), (4, Place::Requests(&REQUEST))]);
+pub(super) static ENTRY: Schema = Schema(&[(1, Field::Unless(&[1, 2])), (4, Field::Requests(&REQUEST))]);
 /// The entries of `MsgReadIndex` and its response are numbers.
-pub(super) static MESSAGE: Schema = Schema(&[(1, Place::Unless(&[15, 16])), (7, Place::Requests(&ENTRY))]);
+pub(super) static MESSAGE: Schema = Schema(&[(1, Field::Unless(&[15, 16])), (7, Field::Requests(&ENTRY))]);
 
-static PAIR: Schema = Schema(&[(5, Place::Value)]);
-static RANGE_RESPONSE: Schema = Schema(&[(2, Place::Within(&PAIR))]);
-pub(super) static PUT_RESPONSE: Schema = Schema(&[(2, Place::Within(&PAIR))]);
-pub(super) static DELETE_RESPONSE: Schema = Schema(&[(3, Place::Within(&PAIR))]);
-pub(super) static TXN_RESPONSE: Schema = Schema(&[(3, Place::Within(&RESPONSE_OP))]);
+static PAIR: Schema = Schema(&[(5, Field::Value)]);
+static RANGE_RESPONSE: Schema = Schema(&[(2, Field::Within(&PAIR))]);
+pub(super) static PUT_RESPONSE: Schema = Schema(&[(2, Field::Within(&PAIR))]);
+pub(super) static DELETE_RESPONSE: Schema = Schema(&[(3, Field::Within(&PAIR))]);
+pub(super) static TXN_RESPONSE: Schema = Schema(&[(3, Field::Within(&RESPONSE_OP))]);
 static RESPONSE_OP: Schema = Schema(&[
-    (1, Place::Within(&RANGE_RESPONSE)),
-    (2, Place::Within(&PUT_RESPONSE)),
-    (3, Place::Within(&DELETE_RESPONSE)),
-    (4, Place::Within(&TXN_RESPONSE)),
+    (1, Field::Within(&RANGE_RESPONSE)),
+    (2, Field::Within(&PUT_RESPONSE)),
+    (3, Field::Within(&DELETE_RESPONSE)),
+    (4, Field::Within(&TXN_RESPONSE)),
 ]);
 
 #[cfg(test)]

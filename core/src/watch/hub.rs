@@ -171,13 +171,13 @@ impl Hub {
         // Slow watchers read the changes from the view.
         let due = if self.watchers > self.slow { &update.changes[..] } else { &[] };
         for changes in due.chunk_by(|a, b| a.record.mod_revision() == b.record.mod_revision()) {
-            self.tell(changes, sink);
+            self.send_revision(changes, sink);
         }
         self.latest = update;
     }
 
     /// Sends the events of one revision: one reply per stream for all watchers that receive the same.
-    fn tell(&mut self, changes: &[Change], sink: &mut impl Sink) {
+    fn send_revision(&mut self, changes: &[Change], sink: &mut impl Sink) {
         // Watchers, and the positions of changes for them.
         let mut due: Vec<(WatcherId, usize)> = Vec::new();
         for (at, change) in changes.iter().enumerate() {

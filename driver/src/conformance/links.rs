@@ -93,11 +93,11 @@ fn time_to_live(asked: &pb::LeaseTimeToLiveRequest) -> leasepb::LeaseInternalRes
 
 /// The arrivals of one member.
 #[derive(Clone, Default)]
-pub(super) struct Heard(Arc<Mutex<Vec<Arrival>>>);
+pub(super) struct Arrivals(Arc<Mutex<Vec<Arrival>>>);
 
-impl Heard {
-    pub(super) fn listen<R: Runtime>(rt: &R) -> Heard {
-        let heard = Heard::default();
+impl Arrivals {
+    pub(super) fn listen<R: Runtime>(rt: &R) -> Arrivals {
+        let heard = Arrivals::default();
         let (listening, ear) = (heard.clone(), rt.clone());
         rt.spawn("conformance", async move {
             loop {
@@ -132,8 +132,8 @@ impl Heard {
 }
 
 /// Makes all members peers of each other and waits for the links.
-pub(super) async fn link_all<R: Runtime>(group: &[Participant<R>]) -> Vec<Heard> {
-    let heard: Vec<Heard> = group.iter().map(|participant| Heard::listen(&participant.rt)).collect();
+pub(super) async fn link_all<R: Runtime>(group: &[Participant<R>]) -> Vec<Arrivals> {
+    let heard: Vec<Arrivals> = group.iter().map(|participant| Arrivals::listen(&participant.rt)).collect();
     for participant in group {
         participant.rt.net().set_peers(&others(group, participant.member.id), &[]);
     }
@@ -164,7 +164,7 @@ pub async fn links<R: Runtime>(group: &[Participant<R>]) {
             ..raftpb::Message::default()
         })
     };
-    let has = |heard: &Heard, mark: u64| heard.messages().iter().any(|message| message.commit == mark);
+    let has = |heard: &Arrivals, mark: u64| heard.messages().iter().any(|message| message.commit == mark);
 
     // To members that are no peers, and to the sender itself.
     let strangers = [MemberId(0), MemberId(u64::MAX), MemberId(0xdead), me];

@@ -2,7 +2,7 @@
 //!
 //! Messages may be lost, repeated or reordered, but never altered, however small or large they are. A message that is
 //! sent often enough arrives. A forwarded proposal (`MsgProp`) is never repeated: it would be proposed twice.
-use super::links::{Heard, Participant, link_all};
+use super::links::{Arrivals, Participant, link_all};
 use crate::{Net as _, Runtime};
 use bytes::Bytes;
 use detcd_core::Span;
@@ -29,7 +29,7 @@ pub async fn messages<R: Runtime>(group: &[Participant<R>]) {
     proposals_come_once(&group[0], &group[1], &heard[1]).await;
 }
 
-async fn arrive_unchanged<R: Runtime>(sender: &Participant<R>, receiver: &Participant<R>, heard: &Heard) {
+async fn arrive_unchanged<R: Runtime>(sender: &Participant<R>, receiver: &Participant<R>, heard: &Arrivals) {
     let wanted = samples(sender.member.id.0, receiver.member.id.0);
     let already = heard.messages().len();
     for _ in 0..ROUNDS {
@@ -127,7 +127,11 @@ fn samples(from: u64, to: u64) -> Vec<Message> {
     samples
 }
 
-async fn proposals_come_once<R: Runtime>(sender: &Participant<R>, receiver: &Participant<R>, heard: &Heard) {
+async fn proposals_come_once<R: Runtime>(
+    sender: &Participant<R>,
+    receiver: &Participant<R>,
+    heard: &Arrivals,
+) {
     let (from, to) = (sender.member.id.0, receiver.member.id.0);
     for index in 0..PROPOSALS {
         let entries =

@@ -74,11 +74,11 @@ impl Caller {
 }
 
 pub(crate) struct Credentials {
-    tokens: Known,
+    tokens: TokenStore,
     pub bcrypt_cost: u32,
 }
 
-enum Known {
+enum TokenStore {
     None,
     Simple(SimpleTokens),
     Signed(Arc<dyn Signer>),
@@ -87,16 +87,16 @@ enum Known {
 impl Credentials {
     pub fn new(authentication: Authentication) -> Credentials {
         let tokens = match authentication.tokens {
-            Tokens::None => Known::None,
-            Tokens::Simple { ttl } => Known::Simple(SimpleTokens::new(ttl)),
-            Tokens::Signed(signer) => Known::Signed(signer),
+            Tokens::None => TokenStore::None,
+            Tokens::Simple { ttl } => TokenStore::Simple(SimpleTokens::new(ttl)),
+            Tokens::Signed(signer) => TokenStore::Signed(signer),
         };
         Credentials { tokens, bcrypt_cost: authentication.bcrypt_cost }
     }
 
     /// Applies a token change from the log. Signed tokens ignore it.
     pub fn apply(&self, change: TokenChange, now: Moment) {
-        if let Known::Simple(tokens) = &self.tokens {
+        if let TokenStore::Simple(tokens) = &self.tokens {
             tokens.apply(change, now);
         }
     }
@@ -104,17 +104,17 @@ impl Credentials {
     /// The random part of a new simple token; empty for other kinds.
     pub fn token_prefix(&self, secret: impl FnOnce() -> [u8; 32]) -> String {
         match &self.tokens {
-            Known::Simple(_) => simple::letters(secret()),
-            Known::None | Known::Signed(_) => String::new(),
+            TokenStore::Simple(_) => simple::letters(secret()),
+            TokenStore::None | TokenStore::Signed(_) => String::new(),
         }
     }
 
     /// The token for a user who has logged in. `assigned` is the simple token from the log.
     pub fn finish(&self, assigned: String, who: &Principal, now_secs: u64) -> Result<String, ClientError> {
         match &self.tokens {
-            Known::None => Err(ClientError::AuthFailed),
-            Known::Simple(_) => Ok(assigned),
-            Known::Signed(signer) => signer.sign(who, now_secs),
+            TokenStore::None => Err(ClientError::AuthFailed),
+            TokenStore::Simple(_) => Ok(assigned),
+            TokenStore::Signed(signer) => signer.sign(who, now_secs),
         }
     }
 }
@@ -148,9 +148,9 @@ impl<R: Runtime> Node<R> {
             return Ok((self.1.name.as_ref().map(named).unwrap_or_default(), update));
         };
         let principal = match &self.0.credentials.tokens {
-            Known::None => None,
-            Known::Signed(signer) => signer.verify(token, self.wall_secs()),
-            Known::Simple(tokens) => {
+            TokenStore::None => None,
+            TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()),
+            TokenStore::Simple(tokens) => {
                 let index = simple::index(token).ok_or(ClientError::InvalidAuthToken)?;
                 if update.raft_status.applied <= index {
                     // The token names the entry before the one that assigned it.
@@ -173,9 +173,9 @@ impl<R: Runtime> Node<R> {
             return self.1.name.as_ref().map(ToString::to_string);
         };
         match &self.0.credentials.tokens {
-            Known::None => None,
-            Known::Signed(signer) => signer.verify(token, self.wall_secs()).map(|who| who.name),
-            Known::Simple(tokens) => tokens.user(token, self.0.rt.now()),
+            TokenStore::None => None,
+            TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()).map(|who| who.name),
+            TokenStore::Simple(tokens) => tokens.user(token, self.0.rt.now()),
         }
     }
 

@@ -25,11 +25,11 @@ pub fn index(token: &str) -> Option<u64> {
 
 pub struct SimpleTokens {
     ttl: Span,
-    held: Mutex<Held>,
+    held: Mutex<LiveTokens>,
 }
 
 #[derive(Default)]
-struct Held {
+struct LiveTokens {
     by_token: BTreeMap<String, Holder>,
     /// When expired tokens are next removed.
     sweep: Moment,
@@ -41,7 +41,7 @@ struct Holder {
     end: Moment,
 }
 
-impl Held {
+impl LiveTokens {
     /// The token as this member stores it. etcd before 3.5.3 puts the index of the assigning entry itself into the
     /// token.
     fn name_of(&self, token: &str) -> Option<String> {
@@ -59,7 +59,7 @@ impl SimpleTokens {
         SimpleTokens { ttl, held: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Held> {
+    fn lock(&self) -> MutexGuard<'_, LiveTokens> {
         self.held.lock().expect("nothing panics while it holds this lock")
     }
 

@@ -133,14 +133,14 @@ impl<R: Runtime> Observation<R> {
                 return Ok(response);
             }
             self.watch = match std::mem::replace(&mut self.watch, Watch::Nothing) {
-                Watch::Nothing => self.look().await?,
+                Watch::Nothing => self.find_leader().await?,
                 Watch::Election(replies) => self.elected(replies).await?,
                 Watch::Leader(replies) => self.follow(replies).await?,
             };
         }
     }
 
-    async fn look(&mut self) -> Result<Watch, ClientError> {
+    async fn find_leader(&mut self) -> Result<Watch, ClientError> {
         let mut response = self.client.range(first_created(&self.prefix)).await?;
         let header = response.header.unwrap_or_default();
         if let Some(kv) = response.kvs.pop() {

@@ -47,9 +47,9 @@ pub struct Queued {
 pub type RecipeResult<T> = (Result<T, ClientError>, Option<QueueEntry>);
 
 /// Opens the latch when the caller drops its future.
-struct Caller(Latch);
+struct CallerGuard(Latch);
 
-impl Drop for Caller {
+impl Drop for CallerGuard {
     fn drop(&mut self) {
         self.0.open();
     }
@@ -209,7 +209,7 @@ impl<R: Runtime> LocalClient<R> {
         F: Future<Output = RecipeResult<T>> + Send + 'static,
     {
         let (gone, served, answer) = (Latch::default(), Latch::default(), Mailbox::bounded(1));
-        let caller = Caller(gone.clone());
+        let caller = CallerGuard(gone.clone());
         let node = self.node.clone();
         let cleanup = LocalClient::new(&node);
         let work = recipe(self, gone.clone());

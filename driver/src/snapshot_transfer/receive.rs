@@ -40,10 +40,10 @@ pub struct Receiver<R: Runtime> {
 
 /// The state of the latest stream.
 #[derive(Clone, Default)]
-pub struct InboundStreams(Arc<Mutex<Latest>>);
+pub struct InboundStreams(Arc<Mutex<LatestStream>>);
 
 #[derive(Default)]
-struct Latest {
+struct LatestStream {
     /// The number of the latest stream.
     number: u64,
     term: u64,
@@ -121,7 +121,7 @@ impl InboundStreams {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Latest> {
+    fn lock(&self) -> MutexGuard<'_, LatestStream> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }

@@ -126,7 +126,7 @@ impl Platter {
     /// The process dies, but not the machine: the page cache stays, with some part of an append in flight.
     pub fn lose_process(&mut self, rng: &mut Rng) {
         for content in &mut self.files {
-            content.lay_ghosts();
+            content.evict_dropped_pages();
             let Some(from) = content.appending_from.take() else { continue };
             let part = rng.below(content.cached.len() as u64 - from + 1);
             if rng.coin() {
@@ -155,7 +155,7 @@ impl Platter {
         self.broke_a_promise |= promised.is_some_and(|promised| !content.durable.starts_with(&promised));
         if self.knobs.dropped_stay_readable && content.cached != before {
             content.cached = before;
-            content.has_ghosts = true;
+            content.has_dropped_pages = true;
         }
         loss
     }
@@ -222,8 +222,8 @@ fn survivors(n: usize, rng: Option<&mut Rng>) -> Vec<bool> {
 
 impl Content {
     /// Drops pages that a failed sync had left readable.
-    fn lay_ghosts(&mut self) {
-        if std::mem::take(&mut self.has_ghosts) {
+    fn evict_dropped_pages(&mut self) {
+        if std::mem::take(&mut self.has_dropped_pages) {
             self.cached.clone_from(&self.durable);
             for write in &self.dirty {
                 write.apply(&mut self.cached);
@@ -234,7 +234,7 @@ impl Content {
     /// Without a generator, no unsynced data survives.
     fn lose_power(&mut self, rng: Option<&mut Rng>, loss: &mut Loss) {
         self.appending_from = None;
-        self.lay_ghosts();
+        self.evict_dropped_pages();
         if self.dirty.is_empty() {
             return;
         }

@@ -46,7 +46,7 @@ struct Content {
     /// The length before an append in flight.
     appending_from: Option<u64>,
     /// Readers see pages that a failed sync dropped, and that are neither durable nor dirty.
-    has_ghosts: bool,
+    has_dropped_pages: bool,
     /// The data that a lying sync reported as durable, until an honest one.
     promised: Option<Vec<u8>>,
 }
@@ -227,7 +227,7 @@ impl Platter {
             write.apply(&mut content.durable);
         }
         content.promised = None;
-        debug_assert!(content.has_ghosts || content.durable == content.cached);
+        debug_assert!(content.has_dropped_pages || content.durable == content.cached);
     }
 
     /// Whether the file has unsynced data.
@@ -235,8 +235,8 @@ impl Platter {
         !self.files[file].dirty.is_empty()
     }
 
-    pub(crate) fn has_ghosts(&self, file: Inode) -> bool {
-        self.files[file].has_ghosts
+    pub(crate) fn has_dropped_pages(&self, file: Inode) -> bool {
+        self.files[file].has_dropped_pages
     }
 
     /// Whether any file has unsynced data.

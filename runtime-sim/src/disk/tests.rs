@@ -241,7 +241,7 @@ fn dropped_pages_may_stay_readable_until_the_process_dies() {
         disk.appended(file);
         disk.sync(file);
         assert_eq!(disk.len(file), whole.len() as u64 + 100);
-        let ghosts = disk.has_ghosts(file);
+        let ghosts = disk.has_dropped_pages(file);
         disk.lose_process(&mut rng);
         let after = disk.read_at(file, 0, usize::MAX).to_vec();
         assert_eq!(after.len(), whole.len() + 100);

@@ -51,7 +51,7 @@ impl World {
             disk.fail_sync(file, disk_rng);
             self.record(&Event::Sync { member, file, ok: false });
             self.count("disk: sync failed");
-            if self.members[member].disk.has_ghosts(file) {
+            if self.members[member].disk.has_dropped_pages(file) {
                 self.count("disk: dropped pages stay readable");
             }
             self.observe(&Happening::SyncFailed { member });

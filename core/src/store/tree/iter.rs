@@ -4,12 +4,12 @@
 //! rank: a walk down the tree per leaf, and no stack.
 use super::{
     Counted, Key, Probe,
-    node::{Measure, Node, Place},
+    node::{LeafPosition, Measure, Node},
 };
 
 pub struct Iter<'a, K: Key, V> {
     root: &'a Node<K, V>,
-    select: fn(&'a Node<K, V>, usize) -> Place<'a, K, V>,
+    select: fn(&'a Node<K, V>, usize) -> LeafPosition<'a, K, V>,
     seen: fn(&V) -> bool,
     size: fn(Measure) -> usize,
     /// The rank of the next entry from the front.
@@ -17,9 +17,9 @@ pub struct Iter<'a, K: Key, V> {
     /// The rank after the next entry from the back.
     end: usize,
     /// The front leaf and the first position in it not visited yet.
-    front: Option<Place<'a, K, V>>,
+    front: Option<LeafPosition<'a, K, V>>,
     /// The back leaf and the number of positions in it not visited yet.
-    back: Option<Place<'a, K, V>>,
+    back: Option<LeafPosition<'a, K, V>>,
 }
 
 impl<K: Key, V> Clone for Iter<'_, K, V> {

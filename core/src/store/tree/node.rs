@@ -56,7 +56,7 @@ pub(super) struct Leaf<K: Key, V> {
 }
 
 /// A leaf and a position in it.
-pub(super) type Place<'a, K, V> = (&'a Leaf<K, V>, usize);
+pub(super) type LeafPosition<'a, K, V> = (&'a Leaf<K, V>, usize);
 
 pub(super) struct Branch<K: Key, V> {
     /// The first key of every child but the first. Copies of the branch share keys and heads, which change only when
@@ -308,7 +308,7 @@ impl<K: Key, V> Node<K, V> {
     }
 
     /// The leaf with the entry that has `rank` entries before it, and the position there.
-    pub fn select_item(&self, mut rank: usize) -> Place<'_, K, V> {
+    pub fn select_item(&self, mut rank: usize) -> LeafPosition<'_, K, V> {
         let mut node = self;
         loop {
             match node {
@@ -321,7 +321,7 @@ impl<K: Key, V> Node<K, V> {
     }
 
     /// Like [`Node::select_item`], among the entries that count.
-    pub fn select_counted(&self, mut rank: usize) -> Place<'_, K, V>
+    pub fn select_counted(&self, mut rank: usize) -> LeafPosition<'_, K, V>
     where
         V: Counted,
     {
