@@ -10,7 +10,7 @@ use sha1::{Digest, Sha1};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
-/// Never changes in the life of a cluster.
+/// Identifies a cluster, whatever members it has later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 

@@ -49,7 +49,7 @@ pub enum Input {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shipment {
-    /// The peer has it, or did not need it.
+    /// The peer has the checkpoint, or did not need it.
     Complete,
     Failed,
     /// This member cannot read the checkpoint.

@@ -7,7 +7,7 @@ use core::fmt::Write as _;
 pub enum Value {
     Null,
     Bool(bool),
-    /// As written.
+    /// The number's text, as written.
     Number(String),
     String(String),
     Array(Vec<Value>),

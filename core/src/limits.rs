@@ -82,7 +82,7 @@ limits! {
     range_first_pairs: 10, at least 1;
     /// A large range yields to other tasks after this many pairs.
     range_slice_pairs: 1024, at least 1;
-    /// The same, in bytes.
+    /// A large range yields to other tasks after this many bytes.
     range_slice_bytes: 1 << 20, at least 1;
     /// Changes that are hashed in one step. Each can be as long as the largest request.
     hash_step: 16, at least 1;

@@ -136,13 +136,13 @@ pub enum Note {
         lease: i64,
         error: ClientError,
     },
-    /// Sizes in bytes.
+    /// The used space has passed a warning level of the quota. Sizes are in bytes.
     SpaceLow {
         used: i64,
         quota: i64,
         percent: i64,
     },
-    /// Automatic compaction.
+    /// The leader proposes an automatic compaction.
     CompactionStarted {
         revision: i64,
         retention: Retention,
@@ -152,7 +152,7 @@ pub enum Note {
         retention: Retention,
         took: Span,
     },
-    /// It is tried again later.
+    /// An automatic compaction failed, and is tried again later.
     CompactionFailed {
         revision: i64,
         retention: Retention,
@@ -291,7 +291,7 @@ impl fmt::Display for Note {
     }
 }
 
-/// As etcd logs it.
+/// The line about an automatic compaction, as etcd logs it.
 fn compaction([periodic, revisions]: [&'static str; 2], revision: i64, retention: Retention) -> Line {
     match retention {
         Retention::Period(period) => Line::new(periodic)

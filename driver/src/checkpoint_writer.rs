@@ -223,7 +223,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(file)
     }
 
-    /// Returns the duration.
+    /// Syncs the file, and returns how long that took.
     async fn sync(&self, file: &mut <R::Disk as Disk>::File) -> io::Result<Span> {
         let begun = self.rt.now();
         file.sync().await?;

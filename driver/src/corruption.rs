@@ -128,7 +128,7 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified: &mut i64) {
     for hash in hashes.iter().rev().filter(|hash| hash.hash_revision > *verified) {
         checked += 1;
         let keyspace = &update.view.keyspace;
-        // The keyspace no longer tells for an older one.
+        // For an older compaction, the keyspace no longer shows whether any key had a value.
         let is_bare =
             hash.hash_revision < keyspace.compact_revision() || keyspace.is_bare_at(hash.hash_revision);
         let ours = HashKvResponse {

@@ -49,7 +49,7 @@ pub struct Image<F> {
 /// The whole file twice: what is read through `pages` does not stay in memory.
 struct Mapped {
     pages: Bytes,
-    /// Large values become parts of this.
+    /// The mapping that large values become slices of.
     values: Bytes,
 }
 

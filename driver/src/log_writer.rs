@@ -6,7 +6,7 @@ use bytes::Bytes;
 use detcd_core::{Input, Line, SeededBug, SeededBugs, Span, wal::SegmentName};
 use std::{io, sync::Arc};
 
-/// Relative to the data directory, as in etcd.
+/// etcd's folder of the log, relative to the data directory.
 pub const FOLDER: &str = "member/wal";
 
 pub struct Write {
@@ -24,7 +24,7 @@ pub struct OpenSegment<F> {
 
 /// Pause before a write to a full disk is retried.
 const RETRY: Span = Span::secs(1);
-/// Interval of the log lines while it waits.
+/// Interval of the log lines while a write waits for space.
 const REMINDER: Span = Span::secs(60);
 
 /// An error in the status of a member while its log waits for space.

@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-/// Members whose snapshots are counted by themselves, in both directions together.
+/// Maximum number of peers with meters of their own for snapshots, in both directions together.
 const SNAPSHOT_PEERS_MAX: usize = 1024;
 
 /// A counter. Where noted, a gauge.
@@ -144,9 +144,9 @@ pub enum Direction {
 pub struct SnapshotMeters {
     pub succeeded: Count,
     pub failed: Count,
-    /// A gauge.
+    /// Transfers under way. A gauge.
     pub inflight: Count,
-    /// Of successful transfers.
+    /// The durations of successful transfers.
     pub durations: Histogram,
 }
 
@@ -180,10 +180,10 @@ pub struct Meters {
     pub leader_since: Count,
     /// Heartbeats that this leader sent too late.
     pub late_heartbeats: Count,
-    /// By member and number of the alarm type.
+    /// The alarms seen, by member and number of the alarm type.
     pub alarms: SeenValues<(MemberId, i32)>,
     pub cluster_versions: SeenValues<String>,
-    /// Goes down as well.
+    /// Proposals that wait for their answer. A gauge.
     pub proposals_pending: Count,
     pub proposals_failed: Count,
     pub reads_failed: Count,
@@ -304,7 +304,7 @@ impl Meters {
         is_slow.then_some(share)
     }
 
-    /// Created on first use.
+    /// The meters of the snapshots to or from a peer, created on first use.
     pub fn snapshots(&self, direction: Direction, peer: MemberId) -> Arc<SnapshotMeters> {
         let mut all = self.snapshots.lock().expect("nothing panics while it holds this lock");
         let fresh = || SnapshotMeters {

@@ -45,7 +45,7 @@ struct Inner {
 }
 
 pub enum Reply {
-    /// Without events, it is a progress notification.
+    /// Events for watchers; a reply without any is a progress notification.
     Events(SharedReply),
     /// The reply to a request.
     Control(WatchResponse),

@@ -66,7 +66,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn repeats_turns(&self) -> bool {
         false
     }
-    /// Where to record the life of this member's core, if that is wanted. Asked once, at the start.
+    /// Where to record the turns of this member's core, if that is wanted. Asked once, at the start.
     fn recording(&self) -> Option<Recording> {
         None
     }

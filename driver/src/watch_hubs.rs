@@ -171,7 +171,7 @@ pub struct HubTurns<R: Runtime> {
     batch: Vec<HubMessage>,
     closed: Vec<StreamId>,
     meters: Arc<Meters>,
-    /// As last added to the meters.
+    /// The census that was last added to the meters.
     census: Census,
     wake: Option<Moment>,
     repeats: bool,

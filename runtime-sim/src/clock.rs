@@ -42,7 +42,7 @@ impl Timepiece {
         }
     }
 
-    /// In millionths.
+    /// The clock's speed, in millionths of the true one.
     fn speed(&self) -> u64 {
         if self.frozen_at_ns.is_some() { 0 } else { (1_000_000 + self.drift_ppm) as u64 }
     }
@@ -52,7 +52,7 @@ impl Timepiece {
         let speed = self.speed();
         match ns.checked_mul(speed) {
             Some(product) => product / 1_000_000,
-            // After five hours. Divisions of 128 bits are slow, and clocks are read all the time.
+            // The product overflows after five hours. Only then divide in 128 bits: that is slow, and clocks are read often.
             None => (u128::from(ns) * u128::from(speed) / 1_000_000) as u64,
         }
     }

@@ -24,7 +24,7 @@ struct Alarm {
     key: Key,
     /// By the member's clock.
     due: Moment,
-    /// The changes of that clock until the alarm was set.
+    /// How often that clock had been changed when the alarm was set.
     clock_changes: u64,
 }
 

@@ -22,7 +22,7 @@ impl Key {
         (self.0 >> 64) as u64
     }
 
-    /// Without the time, which is still unique.
+    /// The key without its time. That part alone is unique.
     fn identity(self) -> u64 {
         self.0 as u64
     }

@@ -108,7 +108,7 @@ impl Table {
         }
     }
 
-    /// To renew or revoke a lease, or to attach keys to it. A missing lease is rejected elsewhere.
+    /// Permits to renew or revoke a lease, or to attach keys to it. A missing lease is rejected elsewhere.
     pub fn permit_lease_change(
         &self,
         who: &Principal,
@@ -119,7 +119,7 @@ impl Table {
         self.permit_keys(who, Access::Write, lease.keys())
     }
 
-    /// To list the keys of a lease.
+    /// Permits to list the keys of a lease.
     pub fn permit_lease_keys<'a>(
         &self,
         who: &Principal,

@@ -22,7 +22,7 @@ pub struct Table {
     roles: Tree<Bytes, Role>,
 }
 
-/// Its roles are ascending.
+/// A stored user. The roles are ascending by name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct User(authpb::User);
 

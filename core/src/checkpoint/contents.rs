@@ -14,7 +14,7 @@ use detcd_proto::{Message, leasepb, raftpb::ConfState};
 const FIRST_WITH_STORAGE_VERSION: Version = Version { major: 3, minor: 6, patch: 0 };
 const STORAGE_VERSION: &str = "storageVersion";
 
-/// In the order of their names.
+/// The buckets of etcd's backend, in the order of their names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bucket {
     Alarm,
@@ -63,7 +63,7 @@ impl Bucket {
     }
 }
 
-/// Encoded only when it is written.
+/// A row of a bucket, encoded only when it is written.
 #[derive(Clone, Copy)]
 pub enum Row<'a> {
     Change(&'a Record),
@@ -115,7 +115,7 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 #[derive(Debug)]
 pub struct Contents {
     view: View,
-    /// By bucket; empty for keys and leases.
+    /// The held rows by bucket; empty for keys and leases.
     pairs: Vec<Pairs>,
 }
 

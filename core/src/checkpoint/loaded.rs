@@ -18,7 +18,7 @@ use alloc::{
 use bytes::Bytes;
 use detcd_proto::{Message, authpb, etcdserverpb::AlarmMember, leasepb, raftpb::ConfState};
 
-/// In seconds, the longest lease that etcd grants.
+/// The longest lease that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
 #[derive(Clone, Debug)]

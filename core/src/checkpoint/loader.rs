@@ -36,7 +36,7 @@ pub trait Sink {
     fn enter(&mut self, bucket: &[u8]) -> bool;
     /// An error ends the walk.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str>;
-    /// The same for a row whose value has this offset in the file.
+    /// Like `row`, for a row whose value has this offset in the file.
     fn row_at(&mut self, key: &[u8], value: &[u8], _offset: u64) -> Result<(), &'static str> {
         self.row(key, value)
     }

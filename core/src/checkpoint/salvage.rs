@@ -119,7 +119,7 @@ pub fn members_in_log(log: &Replayed) -> Vec<MemberId> {
     membership_told(log).all()
 }
 
-/// The voters among them.
+/// The voters at the end of the log, as far as the log shows.
 pub fn voters_in_log(log: &Replayed) -> Vec<MemberId> {
     membership_told(log).all_voters()
 }

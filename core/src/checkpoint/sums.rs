@@ -28,7 +28,7 @@ impl Sums {
     /// The size of each block but the last, in bytes.
     pub const BLOCK: usize = 1 << 20;
 
-    /// In bytes.
+    /// The length of the image, in bytes.
     pub fn image_len(&self) -> u64 {
         self.len
     }
@@ -104,7 +104,7 @@ impl Sums {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beginning {
     pub bytes: u64,
-    /// Of the sums, so that both members mean the same bytes.
+    /// A checksum of the blocks' sums, so that both members mean the same bytes.
     pub digest: u32,
 }
 
@@ -113,7 +113,7 @@ pub struct Beginning {
 pub struct Summing {
     len: u64,
     blocks: Vec<u32>,
-    /// Of the block in progress, and the number of its bytes.
+    /// The checksum of the block in progress, and the number of its bytes.
     sum: u32,
     filled: usize,
 }
@@ -134,7 +134,7 @@ impl Summing {
         }
     }
 
-    /// In bytes.
+    /// The number of bytes taken so far.
     pub fn fed(&self) -> u64 {
         self.len
     }

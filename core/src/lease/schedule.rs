@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     queue: BTreeSet<(Moment, i64)>,
-    /// The key in `queue`.
+    /// The moment under which each lease is in `queue`.
     queued: BTreeMap<i64, Moment>,
 }
 

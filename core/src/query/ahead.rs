@@ -15,7 +15,7 @@ pub struct Ahead<'a, I> {
     used: usize,
 }
 
-/// The same records. `with_values`: their values are used too.
+/// Passes the records on, and touches them in advance. `with_values`: their values are used too.
 pub fn ahead<'a, I: Iterator<Item = &'a Record>>(records: I, with_values: bool) -> Ahead<'a, I> {
     Ahead { records, with_values, batch: [None; BATCH], used: BATCH }
 }
@@ -28,7 +28,7 @@ impl<'a, I: Iterator<Item = &'a Record>> Iterator for Ahead<'a, I> {
             self.batch.fill_with(|| self.records.next());
             for record in self.batch.iter().flatten() {
                 black_box(record.key().first());
-                // A longer one is not read, and touching it could wait for the disk.
+                // A longer value is shared and not read, and touching it could wait for the disk.
                 if self.with_values && record.value().len() < SHARED_BYTES {
                     black_box(record.value().last());
                 }

@@ -164,7 +164,7 @@ impl Pieces {
     }
 }
 
-/// The end of a response.
+/// The fields of a response that are known only after its last pair.
 struct Summary {
     more: bool,
     count: i64,

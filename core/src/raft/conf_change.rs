@@ -67,7 +67,7 @@ impl Raft {
         self.membership.conf_state()
     }
 
-    /// The same for a change in the older form.
+    /// Like [`Raft::apply_conf_change`], for a change in the older form.
     pub fn apply_conf_change_v1(&mut self, now: Moment, change: &ConfChange) -> ConfState {
         self.apply_conf_change(now, &membership::widened(change))
     }

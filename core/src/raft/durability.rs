@@ -35,7 +35,7 @@ pub struct Durability {
     ballot_durable: Ballot,
     ballot_written: Ballot,
     commit_written: u64,
-    /// Replaces the log, which no write says yet.
+    /// The snapshot that has replaced the log and is not part of a write yet.
     restored: Option<SnapshotMetadata>,
     /// The commit index needs a write of its own.
     owes_commit: bool,

@@ -10,7 +10,7 @@ use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 /// value that the keyspace shares with the log.
 const OWN_BYTES_MIN: usize = 1024;
 
-/// State of one term.
+/// A follower's state in one term.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
     /// The log equals the leader's up to here; 0 until the leader was heard.

@@ -10,7 +10,7 @@ use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 
 #[derive(Clone, Debug)]
 pub struct Leader {
-    /// Of every other member, learners included.
+    /// The progress of every other member, learners included.
     pub progress: Peers,
     /// The first entry of this term. Once it is committed, so is everything before it.
     pub first_index: u64,

@@ -165,7 +165,7 @@ impl Log {
     #[inline]
     pub fn slice(&self, from: u64, upto: u64, max_bytes: u64) -> Vec<Entry> {
         let upto = upto.min(self.last_index());
-        // Most callers ask for the news, and there is none.
+        // Most callers ask for new entries, and there are none.
         if from > upto || from <= self.base_index {
             return Vec::new();
         }

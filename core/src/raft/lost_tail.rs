@@ -20,7 +20,7 @@ impl Raft {
         }
     }
 
-    /// The same for entries that this member held, and may have acknowledged, before its disk lost them. A log that
+    /// Notices that the disk has lost entries up to `upto`, which this member may have acknowledged. A log that
     /// reaches as far again came from leaders that had every committed entry.
     pub fn forgot(&mut self, upto: u64) {
         if upto > self.log.last_index().max(self.lost) {

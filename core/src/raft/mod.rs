@@ -117,7 +117,7 @@ pub struct Raft {
     rng: Rng,
     ballot: Ballot,
     log: Log,
-    /// Known to be committed.
+    /// The highest index that is known to be committed.
     commit: u64,
     /// Above 0: the disk has lost synced entries up to here. Until the log reaches as far again, this member must not
     /// vote: with its vote, a majority could be found that has forgotten what a majority had.
@@ -137,7 +137,7 @@ pub struct Raft {
     election_due: Moment,
     /// When `settle` was last called.
     settled: Moment,
-    /// Something has come up that the next `settle` must look at. Often it comes before the `settle` of its turn.
+    /// The next `settle` has work to do, so [`Raft::deadline`] is due at once.
     unsettled: bool,
     /// The snapshot to send to members that need entries that the log no longer has.
     newest_snapshot: Option<SnapshotMetadata>,
@@ -146,7 +146,7 @@ pub struct Raft {
     outbox: VecDeque<Box<Message>>,
     reads: Vec<(u64, u64)>,
     notes: Vec<Note>,
-    /// The steps that were not taken yet. None: they are not traced.
+    /// The traced steps since the last `take_steps`. None: tracing is off.
     steps: Option<Vec<trace::Step>>,
 }
 
@@ -244,7 +244,7 @@ impl Raft {
             return self.refuse(from, "its type is not for peers");
         }
         match kind {
-            // These have no term: another member may pass them on.
+            // Proposals and read requests have no term: another member may forward them.
             MessageType::MsgProp => return self.handle_proposals(from, m),
             MessageType::MsgReadIndex => return self.handle_read_index(from, m),
             _ => {}
@@ -399,7 +399,7 @@ impl Raft {
         self.next_write(false)
     }
 
-    /// The same, but a commit index that is not on the disk is reason enough.
+    /// Like [`Raft::take_write`], but also writes a commit index that is not on the disk yet.
     pub fn take_write_of_commit(&mut self) -> Option<Write> {
         self.next_write(true)
     }

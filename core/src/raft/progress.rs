@@ -10,7 +10,7 @@ use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// Its log is durable up to here and equals the leader's.
+    /// The member's log is durable up to here and equals the leader's.
     pub matched: u64,
     /// The highest index it ever acknowledged; above `matched` only if its disk has lost entries since.
     pub acked: u64,
@@ -27,9 +27,9 @@ pub struct Progress {
     nudge: bool,
     /// The latest read round it confirmed.
     pub confirmed_round: u64,
-    /// It needs a snapshot and none could be sent: there is none that it could go on from, or it was silent.
+    /// The member needs a snapshot and none could be sent: none fits, or the member was silent.
     pub needs_snapshot: bool,
-    /// It rejected an index that it had acknowledged. Until it answers a heartbeat, its acknowledgements do not
+    /// The member rejected an index that it had acknowledged. Until it answers a heartbeat, its acknowledgements do not
     /// count: they would bring the same rejections again, as fast as the link allows.
     doubted: bool,
     /// The last index of the probe under way.
@@ -169,7 +169,7 @@ impl Progress {
         self.inflight.clear();
     }
 
-    /// No snapshot can be sent now; tried again when the member is heard. Whether that is news.
+    /// No snapshot can be sent now; that is tried again when the member is heard. Returns false if it was known already.
     pub fn snapshot_missing(&mut self) -> bool {
         self.mode = Mode::Probe { waiting: true };
         !core::mem::replace(&mut self.needs_snapshot, true)

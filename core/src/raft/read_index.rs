@@ -11,7 +11,7 @@ use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Debug, Default)]
 pub struct ReadRounds {
-    /// In no round yet.
+    /// The reads that are in no round yet.
     waiting: Vec<Asker>,
     rounds: VecDeque<Round>,
     /// The number of the last round opened in this term.

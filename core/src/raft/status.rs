@@ -20,7 +20,7 @@ pub struct Status {
     pub vote: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub commit: u64,
-    /// Handed out to be applied.
+    /// The last entry that was handed out to be applied.
     pub applied: u64,
     /// This member's log is durable up to here.
     pub durable: u64,

@@ -29,7 +29,7 @@ use detcd_proto::{etcdserverpb::Metadata, raftpb};
 /// The revision of an empty keyspace.
 const FIRST_REVISION: i64 = 1;
 
-/// As in etcd. A member that finds its peers later was cut off, and waits as usual.
+/// Connections advance the first election for this long, as in etcd. A member that finds its peers later was cut off.
 const FIRST_ELECTION_WINDOW: Span = Span::secs(5);
 
 /// A member's data as read back from its disk.
@@ -55,7 +55,7 @@ struct Origin {
     is_founding: bool,
     /// So many of `entries`, at their end, are not on the disk yet.
     unwritten: usize,
-    /// As in [`wal::Replayed`].
+    /// See [`wal::Replayed::forgotten`].
     forgotten: u64,
 }
 
@@ -97,7 +97,7 @@ impl Origin {
         state.members.remember_limits(log.learner_limits);
         let (base, mut entries) =
             behind((log_position.index, log_position.term), led_from, config, log.entries);
-        // They may be parts of whole segments, which must not stay in memory for a few entries.
+        // The entries' data may be slices of whole segments, which must not stay in memory for a few entries.
         for data in entries.iter_mut().filter_map(|entry| entry.data.as_mut()) {
             *data = Bytes::copy_from_slice(data);
         }
@@ -224,7 +224,7 @@ impl Replica {
         replica
     }
 
-    /// Applies the committed entries of the log, without the announcements that were made in an earlier life.
+    /// Applies the committed entries of the log, without the announcements that were made before this start.
     fn replay(&mut self, now: Moment, effects: &mut Effects) {
         self.state.members.overlooks_promotions = true;
         while self.is_behind {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub struct Changes {
     waiting: BTreeMap<u64, Ticket>,
     arrivals: VecDeque<u64>,
-    /// Not proposed yet, because there is no leader. A change is proposed only once.
+    /// Changes that wait for a leader. A change is proposed only once.
     unsent: VecDeque<(u64, Bytes)>,
 }
 

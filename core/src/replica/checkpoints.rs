@@ -21,7 +21,7 @@ pub struct Checkpoints {
     phase: Phase,
     /// Indexes of the marked checkpoints that can be read, ascending.
     kept: Vec<u64>,
-    /// The size of the newest, in bytes.
+    /// The size of the newest checkpoint, in bytes.
     bytes: u64,
     /// The value of [`Persist::written`](super::Persist::written) when the newest was taken.
     taken_at: u64,
@@ -29,7 +29,7 @@ pub struct Checkpoints {
     read_back: u64,
     /// Failures since the last success.
     failures: u32,
-    /// The newest could not be read: write one again, even if no entry was applied since.
+    /// The newest checkpoint could not be read: write one again, even if no entry was applied since.
     is_newest_lost: bool,
     /// Files to remove at the next settling.
     to_forget: Option<Forgettable>,
@@ -43,12 +43,12 @@ enum Phase {
     Resting {
         until: Moment,
     },
-    /// The driver writes it. `taken_at`: as in [`Checkpoints`].
+    /// The driver writes the checkpoint. `taken_at`: as in [`Checkpoints`].
     Writing {
         log_position: LogPosition,
         taken_at: u64,
     },
-    /// It is durable; the log's next write marks it.
+    /// The checkpoint is durable; the log's next write marks it.
     Written {
         mark: walpb::Snapshot,
     },
@@ -120,7 +120,7 @@ impl Checkpoints {
         }
     }
 
-    /// 0 if there is none.
+    /// The index of the newest checkpoint; 0 if there is none.
     fn newest(&self) -> u64 {
         self.kept.last().copied().unwrap_or(0)
     }

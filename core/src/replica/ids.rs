@@ -1,4 +1,4 @@
-//! Ids that no other member, and no earlier life of this one, has used.
+//! Ids that no other member, and no earlier process of this one, has used.
 use crate::{MemberId, Rng};
 
 /// etcd's form of a request id: the low 16 bits of the member's id on top, and below them 48 bits that begin at a

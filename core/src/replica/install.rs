@@ -25,9 +25,9 @@ pub struct Install {
 enum Phase {
     #[default]
     Idle,
-    /// The driver reads it and makes it durable.
+    /// The driver reads the draft and makes it durable.
     Staging { draft: u64, from: MemberId, snapshot: Box<SnapshotMetadata> },
-    /// It has replaced the log, which no write says yet.
+    /// The snapshot has replaced the log in memory, and not on the disk yet.
     Restoring(Box<Restored>),
 }
 
@@ -119,7 +119,7 @@ impl Replica {
         if self.state.members.is_removed(self.config.me.id) {
             self.expelled(None);
         }
-        // The entries that were skipped may have dropped any of them.
+        // The entries that were skipped may have dropped any token.
         effects.push(Effect::Tokens(TokenChange::AllDropped));
         effects.note(Note::SnapshotApplied { index, term: log_position.term, revision });
     }

@@ -122,7 +122,7 @@ pub struct Replica {
     is_behind: bool,
     /// An entry cannot be applied: none behind it is applied, and the member ends.
     is_halted: bool,
-    /// The log is being replayed at boot: its events were announced in an earlier life.
+    /// The log is being replayed at boot: its events were announced before this start.
     is_replaying: bool,
 }
 
@@ -168,7 +168,7 @@ impl Replica {
             }
             Input::Linked { peer } => {
                 self.linked.entry(peer).or_insert(now);
-                // As in etcd, which waits for two peers.
+                // The first election is advanced once two peers are connected, as in etcd.
                 if self.linked.len() > 1
                     && let Some(until) = self.first_election.take()
                     && now <= until

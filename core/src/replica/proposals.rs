@@ -33,16 +33,16 @@ pub enum Waiter {
 pub struct Waiting {
     pub waiter: Waiter,
     pub since: Moment,
-    /// It waits for a leader, so it is in no log and never will be.
+    /// The request still waits for a leader, so it is in no log.
     pub is_unsent: bool,
 }
 
-/// All time out after the same span, so the order of arrival is that of the deadlines.
+/// The waiting requests. All time out after the same span, so the order of arrival is that of the deadlines.
 #[derive(Clone, Debug, Default)]
 pub struct Proposals {
     waiting: BTreeMap<u64, Waiting>,
     arrivals: VecDeque<(Moment, u64)>,
-    /// Not proposed yet, because there is no leader. A request is proposed only once: it may be in a log.
+    /// Requests that wait for a leader. A request is proposed only once: it may be in a log.
     unsent: VecDeque<(u64, Bytes)>,
     /// Large requests, not proposed yet, because the next write to the log is large already.
     held: VecDeque<(u64, Bytes)>,

@@ -167,7 +167,7 @@ impl Replica {
             Waiter::Client(ticket) | Waiter::Renewal { ticket, .. } => self.reply(ticket, Err(error)),
             Waiter::Publish => self.publish_later(now),
             Waiter::Compaction => self.auto_compaction_ended(now, Err(error)),
-            // Proposed again when their reason shows again.
+            // These requests are proposed again if they are still needed.
             Waiter::Alarm | Waiter::Expiry { .. } | Waiter::Checkpoint => {}
         }
     }
@@ -194,7 +194,7 @@ impl Replica {
         if reached { ClientError::Timeout } else { ClientError::TimeoutDueToConnectionLost }
     }
 
-    /// Positive, as in etcd, and not in use.
+    /// A lease id that is not in use. It is positive, as in etcd.
     fn unused_lease_id(&mut self) -> i64 {
         loop {
             let id = (self.lease_ids.next() & (u64::MAX >> 1)) as i64;

@@ -52,10 +52,10 @@ struct Confirmed {
 
 #[derive(Clone, Debug, Default)]
 pub struct Reads {
-    /// Wait for the next round.
+    /// The reads that wait for the next round.
     arrived: VecDeque<Waiting>,
     round: Option<Round>,
-    /// Wait for their index to be applied; ascending by index.
+    /// The reads that wait for their index to be applied; ascending by index.
     confirmed: VecDeque<Confirmed>,
     waiting: usize,
 }

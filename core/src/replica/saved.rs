@@ -40,7 +40,7 @@ impl Saved for Replica {
             compaction_due,
             compaction_left,
             is_disk_full,
-            // Every turn ends without them.
+            // These fields are empty at the end of every turn.
             changes: _,
             replies: _,
             notes: _,
@@ -146,7 +146,7 @@ impl Saved for Replica {
     }
 }
 
-/// For a replay, and for people who look at one.
+/// Access for replays and for the tools that inspect them.
 impl Replica {
     pub fn config(&self) -> &crate::Config {
         &self.config

@@ -137,7 +137,7 @@ impl Replica {
         let is_jump = core::mem::take(&mut self.has_jumped);
         let mut changes = core::mem::take(&mut self.changes);
         if is_jump {
-            // Watchers would see them without the changes before them.
+            // After a jump, watchers would see these changes without those before them.
             changes.clear();
         }
         let update = Arc::new(StateUpdate {

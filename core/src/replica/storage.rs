@@ -5,14 +5,14 @@ use crate::{state::State, version::Version};
 pub struct StorageVersion {
     /// The cluster's version.
     current: Option<Version>,
-    /// The highest in the newest checkpoint and in the log behind it.
+    /// The highest cluster version in the newest checkpoint and in the log behind it.
     highest: Option<Version>,
-    /// The highest since the last checkpoint was taken.
+    /// The highest cluster version since the last checkpoint was taken.
     highest_since: Option<Version>,
 }
 
 impl StorageVersion {
-    /// Of a state that was read from a checkpoint.
+    /// The versions of a state that was read from a checkpoint.
     pub fn restored(state: &State) -> StorageVersion {
         let version = state.cluster_version.as_ref().and_then(|version| Version::parse(version));
         StorageVersion { current: version, highest: version, highest_since: version }

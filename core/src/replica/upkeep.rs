@@ -70,10 +70,10 @@ impl Replica {
         store.is_compacting().then_some(self.compaction_due.max(now))
     }
 
-    /// Moves a few large values from the heap into the newest checkpoint. Readers need not hear of it before the end.
+    /// Moves a few large values from the heap into the newest checkpoint. The state is published only at the end.
     pub(super) fn continue_relocation(&mut self) {
         if self.state.store.is_relocating() {
-            // The next checkpoint is due when the log has grown by a part of this one. All are moved before.
+            // The next checkpoint is due when the log has grown by a part of this one. All values must be moved by then.
             let written: u64 = self.changes.iter().map(|change| change.record.stored_len()).sum();
             let earned = written * LOG_SHARE * self.work_per_write() as u64;
             let bytes = usize::try_from(earned).unwrap_or(usize::MAX);

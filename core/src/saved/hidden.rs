@@ -92,7 +92,7 @@ impl Hider {
 }
 
 impl fmt::Debug for Hider {
-    /// Without the key.
+    /// Leaves the secret key out.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Hider")
     }

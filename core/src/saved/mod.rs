@@ -1,4 +1,4 @@
-//! The complete state of a member's core as bytes, and back. A recording of a member's life begins with it.
+//! The complete state of a member's core as bytes, and back. A recording begins with it.
 //!
 //! A checkpoint has what the cluster agreed on. This has everything that the next turn depends on: timers, random
 //! generators, waiting clients, messages in flight. A replica that is loaded gives the same effects for the same inputs as

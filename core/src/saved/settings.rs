@@ -34,7 +34,7 @@ saved!(struct Config {
     compaction_batch, compaction_pause, relocation_batch, slow_apply, limits, bugs
 } since 2 { advance_first_election });
 
-/// By name, so that a new limit changes no layout.
+/// Limits are saved by name, so that a new limit changes no layout.
 impl Saved for Limits {
     fn save(&self, to: &mut Writer<'_>) {
         let changed: Vec<(String, usize)> =
@@ -67,7 +67,7 @@ impl Limits {
     }
 }
 
-/// By name. A program without seeded bugs loads them, too, and then behaves as if there were none.
+/// A bug is saved by name. A program without seeded bugs loads it too, and then behaves as if there were none.
 impl Saved for SeededBugs {
     fn save(&self, to: &mut Writer<'_>) {
         to.bytes(self.name().unwrap_or_default().as_bytes());

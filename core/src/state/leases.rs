@@ -6,7 +6,7 @@ use detcd_proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeResponse,
 };
 
-/// In seconds, as in etcd.
+/// The longest lease that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
 impl State {

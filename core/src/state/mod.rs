@@ -159,7 +159,7 @@ impl State {
             Ok(EntryType::EntryNormal) if data.is_empty() => {
                 Applied { request: 0, outcome: Ok(Reply::Done), event: Event::TermBegun }
             }
-            // By reference: it has a field for every kind of request, so each move copies much.
+            // The request is passed by reference: it has a field for every kind of request, so each move copies much.
             Ok(EntryType::EntryNormal) => match &mut InternalRaftRequest::decode(data.clone()) {
                 Ok(InternalRaftRequest { v2: Some(request), .. }) => self.apply_v2(request),
                 Ok(request) => match unknown::content(&data) {

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::{
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Reads by changes: previous pairs, compares, and ranges in transactions.
+    /// Reads that writes make: previous pairs, compares, and ranges in transactions.
     pub ranges: u64,
     pub puts: u64,
     /// The length of all keys and values put, in bytes.
@@ -18,7 +18,7 @@ pub struct Tally {
     pub txns: u64,
     pub leases_granted: u64,
     pub leases_revoked: u64,
-    /// Revoked because they expired; counted by the leader.
+    /// Leases that were revoked because they expired; counted by the leader.
     pub leases_expired: u64,
     /// Granted leases by TTL: the first bucket n with a TTL of at most 2^n seconds, or the last one.
     pub lease_ttls: [u64; LEASE_TTL_BOUNDS + 1],

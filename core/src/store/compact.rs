@@ -57,11 +57,11 @@ impl Store {
         let keyspace = &mut self.keyspace;
         let Compactions { pending, hashes_max, .. } = &*keyspace.compactions;
         let Some(Job { next, .. }) = pending.front() else { return budget };
-        // Those that came since the walk began are still at its start.
+        // Compactions that came since the walk began are still at its start.
         let joined = pending.iter().take_while(|job| job.next == *next).take(joined_max);
         let (mut jobs, mut next): (Vec<Job>, _) = (joined.cloned().collect(), *next);
         let bound = jobs.last().map_or(keyspace.compacted, |job| job.bound);
-        // The hashes of earlier ones would be forgotten at once.
+        // The hashes of earlier compactions would be forgotten at once.
         let unhashed = jobs.len().saturating_sub(*hashes_max);
         let rest = keyspace.log.range(
             |change: &ByRevision| change.0.revision() < next,
@@ -113,7 +113,7 @@ impl Store {
 }
 
 impl Record {
-    /// The cost of a compaction's look at this record.
+    /// The part of a compaction's budget that this record takes.
     pub fn visits(&self) -> usize {
         1 + self.value().len() / BYTES_PER_VISIT
     }

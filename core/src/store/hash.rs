@@ -19,7 +19,7 @@ pub struct Hashing {
 /// Selects the changes that the hash covers.
 #[derive(Debug)]
 enum Rule {
-    /// Those of one compaction, removed ones included.
+    /// The changes of one compaction, removed ones included.
     Compaction { previous: i64, bound: i64 },
     /// Everything above the bound, and the pairs of revision `at` below it.
     Pairs { bound: i64, at: i64 },

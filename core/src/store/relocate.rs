@@ -23,7 +23,7 @@ pub struct StoredValue {
     /// The revision of its change.
     pub main: i64,
     pub sub: u32,
-    /// In bytes.
+    /// The length of the value, in bytes.
     pub len: u32,
     pub offset: u64,
 }
@@ -103,7 +103,7 @@ impl Store {
                     assert_eq!(record.value().len(), stored.len as usize, "a revision has one value");
                 })
             };
-            // Compactions have removed some since.
+            // A compaction may have removed the record since the checkpoint was taken.
             let Some(record) = record else { continue };
             let value = slice(&relocation.image, stored.offset, stored.len as usize);
             if let Some(moved) = value.and_then(|value| record.moved_to(value)) {

@@ -95,7 +95,7 @@ impl Restoring {
             lease: pair.lease,
         };
         let record = self.record(meta, &pair, place);
-        // Both would be written otherwise: a tombstone has only a key, and a put has a version.
+        // Such a row would not be written back as it is: a tombstone has only a key, and a put has a version.
         if record.stored_len() != (key.len() + ELEMENT + value.len()) as u64
             || record.is_tombstone() != is_tombstone
         {

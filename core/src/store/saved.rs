@@ -61,7 +61,7 @@ impl Saved for Keyspace {
 
 saved!(tuple ByRevision(record));
 
-/// A hash of values says something about them.
+/// A hash reveals something about clients' values, so it is left out where they are hidden.
 fn save_hash(hash: u32, to: &mut Writer<'_>) {
     let hash = if to.has_real_values() { hash } else { 0 };
     hash.save(to);

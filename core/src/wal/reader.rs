@@ -38,9 +38,9 @@ pub struct Reader {
     crc: u32,
     /// The write of the last record.
     stamp: Stamp,
-    /// The records of this segment so far.
+    /// The number of records of this segment so far.
     place: usize,
-    /// It is the first segment that the log ever had.
+    /// The current segment is the first that the log ever had.
     is_first: bool,
     bugs: SeededBugs,
 }

@@ -19,7 +19,7 @@ pub struct Writer {
     /// The last entry that a reader can find in the files: the next segment's name promises all up to it to earlier ones.
     /// Higher than necessary is safe, since segments are only removed later.
     last_index: u64,
-    /// Waits for the next hard state.
+    /// A limit of learners that is saved with the next hard state.
     limit: Option<LearnerLimit>,
     limited_upto: u64,
     segment: SegmentName,
@@ -178,7 +178,7 @@ impl Writer {
         self
     }
 
-    /// With other checksums, which do not depend on the entries. For a replay of this member, not for its log.
+    /// A copy whose checksums do not depend on the entries. For a replay of this member, not for its log.
     pub fn without_sums(&self) -> Writer {
         // Most checksums take as many bytes as this one.
         let mut writer = Writer { crc: u32::MAX, buffer: Vec::new(), limit: None, ..self.clone() };

@@ -79,7 +79,7 @@ async fn past_moments_return_at_once<R: Runtime>(rt: &R) {
             rt.sleep_until(at).await;
         }
     }
-    // Below the sum of the shortest timers.
+    // The limit is below the sum of the shortest timers.
     assert!(rt.now() < begun + Span::millis(150), "waited for what has passed");
 }
 

@@ -107,7 +107,7 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.read_point().await?;
         let AuthenticateRequest { name, password } = request;
-        // The rest would wait in memory with others for its hash.
+        // The rest of a long password would only take memory while the request waits for its hash.
         let password = hashed_part(&password);
         loop {
             let revision = self.check_password(&name, &password).await?;

@@ -195,7 +195,7 @@ fn downgrade_info(view: &View) -> DowngradeInfo {
     DowngradeInfo { enabled: target_version.is_some(), target_version: target_version.unwrap_or_default() }
 }
 
-/// In protobuf's text format.
+/// An alarm in protobuf's text format.
 fn alarm_text(alarm: &AlarmMember) -> String {
     let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
     let kind = match AlarmType::try_from(alarm.alarm) {

@@ -58,7 +58,7 @@ struct Shared {
 struct Header {
     /// The cluster and the member.
     ids: Vec<u8>,
-    /// The field of a `WatchResponse`.
+    /// The whole header, encoded as the field of a `WatchResponse`.
     field: Vec<u8>,
 }
 

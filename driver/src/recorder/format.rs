@@ -6,7 +6,7 @@ use detcd_core::{
 
 /// The first bytes of a file.
 pub const MAGIC: [u8; 8] = *b"detcdrec";
-/// The version of the format, which follows them.
+/// The version of the format, which follows [`MAGIC`].
 pub const FORMAT: u32 = 1;
 
 pub const HEAD: u8 = 1;
@@ -27,11 +27,11 @@ pub struct Head {
     pub program: String,
     pub member: MemberId,
     pub cluster: ClusterId,
-    /// The wall clock at the member's start.
+    /// The wall clock at the member's start, which names the recording.
     pub life: u64,
-    /// The number of this group in its life.
+    /// The number of this group in its recording.
     pub group: u64,
-    /// The number of its first turn in that life.
+    /// The number of the group's first turn in the recording.
     pub turn: u64,
     /// The moment of that turn, by the member's clock and by its wall clock, in nanoseconds since 1970.
     pub now: Moment,

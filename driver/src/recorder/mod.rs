@@ -1,5 +1,5 @@
-//! The flight recorder: keeps what the core was given and sums of what it decided, so that a member's life can be played
-//! again (`docs/formats/recording.md`).
+//! The recorder: keeps what the core was given and sums of what it decided, so that a member's turns can be replayed
+//! (`docs/formats/recording.md`).
 //!
 //! It writes nothing itself. The turn encodes its inputs and hands the bytes to a [`Sink`], which must not wait; what takes
 //! time is handed over as [`Work`]. If the sink ends the recording, the member goes on without.
@@ -22,15 +22,15 @@ use detcd_core::{
 use format::{INPUTS, LOG_END, OUTPUTS, begin_record, end_record};
 use std::{mem, sync::Arc};
 
-/// Takes the records of a life in their order.
+/// Takes the records of a recording in their order.
 pub trait Sink: Send {
     /// Complete records, to be written as they are.
     fn records(&mut self, records: &[u8]);
     /// Records that are still to be made, behind those before. Work with a [`Work::file_name`] begins a file.
     fn work(&mut self, work: Work);
-    /// Asked before every turn.
+    /// Whether the sink takes more records. The recorder asks before every turn.
     fn demand(&self) -> Demand;
-    /// The least number for a new life: the wall clock may have been set back since the last one.
+    /// The least number for a new recording: the wall clock may have been set back since the last one.
     fn life_min(&self) -> u64 {
         0
     }
@@ -55,9 +55,9 @@ pub struct Recording {
 pub struct Recorder {
     sink: Box<dyn Sink>,
     hider: Option<Arc<Hider>>,
-    /// The wall clock at the member's start, which tells its lives apart.
+    /// The wall clock at the member's start, which tells its recordings apart.
     life: u64,
-    /// The number of the next turn of this life.
+    /// The number of the next turn of this recording.
     turn: u64,
     groups: u64,
     buffer: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Plays a recorded life again, and compares it with the recording.
+//! Replays a recording, and compares the core's decisions with the recorded ones.
 use super::{Group, Head, Reading, Record, Unreadable, sum_of};
 use bytes::Bytes;
 use detcd_core::{
@@ -7,7 +7,7 @@ use detcd_core::{
 };
 use std::{collections::BTreeMap, fmt};
 
-/// One life of a member, or the part of it that is recorded. Its files follow each other.
+/// The replay of one recording, whose files follow each other.
 pub struct Player {
     head: Head,
     replica: Box<Replica>,
@@ -19,13 +19,13 @@ pub struct Player {
     read_ahead: Option<(Moment, Vec<Input>)>,
     /// The number of the next turn.
     turn: u64,
-    /// The sums of the states that this life wrote as checkpoints, by index.
+    /// The sums of the states that the replay wrote as checkpoints, by index.
     checkpoints: BTreeMap<u64, u32>,
-    /// Compared sums of states.
+    /// The number of sums of states that were compared.
     states_compared: u64,
 }
 
-/// The inputs of a turn that is not played yet.
+/// The inputs of a turn that is not replayed yet.
 #[derive(Debug)]
 pub struct Turn {
     pub number: u64,
@@ -125,12 +125,12 @@ impl Player {
         matches!(self.records.clone().next_record(), Ok(Some(Record::Outputs { .. })))
     }
 
-    /// Whether this file continues the life.
+    /// Whether this file continues the recording.
     pub fn is_followed_by(&self, next: &Head) -> bool {
         (next.life, next.member, next.turn) == (self.head.life, self.head.member, self.turn)
     }
 
-    /// Continues with the next file of the same life, and compares the states.
+    /// Continues with the next file of the same recording, and compares the states.
     pub fn follow(&mut self, next: Group) -> Option<Difference> {
         self.states_compared += 1;
         let is_equal = sum_of(&*self.replica, self.values()) == sum_of(&*next.replica, self.values());
@@ -172,7 +172,7 @@ impl Player {
         }
     }
 
-    /// Plays the turn. Panics where the core panics, which the recorded member then did, too.
+    /// Replays the turn. Panics where the core panics, which the recorded member then did, too.
     pub fn play(&mut self, turn: Turn) -> Result<Played, Damaged> {
         self.last_turn = self.next_turn.clone();
         let mut effects = Effects::default();

@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-/// How long the part is kept.
+/// How long the part that a broken stream left is kept.
 const PARTIAL_TTL: Span = Span::secs(600);
 /// How long a replaced stream may take to stop: it may be syncing.
 const ABORT_TIMEOUT: Span = Span::secs(1);

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knobs {
     pub append: Latency,
-    /// From the call until the data is durable.
+    /// The time from the call of a sync until the data is durable.
     pub sync: Latency,
-    /// From then until the caller knows.
+    /// The time from the data being durable until the caller knows.
     pub answer: Latency,
     /// A factor for all latencies.
     pub slowness: u64,
@@ -90,7 +90,7 @@ pub struct Loss {
     pub truncates: u64,
     /// Creations, renames and removals that were undone.
     pub names: u64,
-    /// Renames among them.
+    /// The number of renames among the undone `names`.
     pub renames: u64,
 }
 

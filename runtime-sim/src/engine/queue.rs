@@ -58,7 +58,7 @@ struct Entry {
     /// None for tasks of the harness.
     member: Option<Slot>,
     wakeup: Arc<Wakeup>,
-    /// With its waker. None while it is polled, and in a free entry.
+    /// The task and its waker. None while it is polled, and in a free entry.
     task: Option<(Task, Waker)>,
 }
 
@@ -149,7 +149,7 @@ where
         lock(&queue.0.world).take();
         result
     }));
-    // A run that panicked leaves them behind. Its tasks are not dropped, which could panic again.
+    // A run that panicked leaves the thread's state behind. Its tasks are not dropped, which could panic again.
     CURRENT.set(None);
     mem::forget(TASKS.take());
     READY.with_borrow_mut(Vec::clear);
@@ -215,7 +215,7 @@ impl Queue {
         let taken = TASKS.with_borrow_mut(|tasks| {
             let entry = &mut tasks.entries[number];
             if entry.member.is_some_and(|member| tasks.paused.contains(&member)) {
-                // It stays woken: `resume` queues it again.
+                // The paused task stays woken: `resume` queues it again.
                 return None;
             }
             let task = entry.task.take()?;
@@ -277,7 +277,7 @@ impl Queue {
                 }
             }
         });
-        // Only now: a dropped task may start others.
+        // Tasks are dropped last, because that may start others.
         drop(dropped);
     }
 

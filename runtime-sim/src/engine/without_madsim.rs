@@ -5,11 +5,11 @@ use std::{future::Future, task::Waker};
 
 pub use super::queue::perform_tasks as perform;
 
-/// Has no values.
+/// Stands in for the engine, and has no values.
 #[derive(Clone)]
 pub(crate) enum Madsim {}
 
-/// Has no values.
+/// Stands in for madsim's clock, and has no values.
 pub(crate) enum Clock {}
 
 impl Clock {

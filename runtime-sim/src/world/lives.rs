@@ -49,7 +49,7 @@ impl Life {
         self.show(Moment(NOT_RUNNING));
     }
 
-    /// Differs after the clock was set.
+    /// The number of times that the member's clock was set.
     pub(crate) fn clock_changes(&self) -> u64 {
         self.clock_changes.load(Ordering::Relaxed)
     }
@@ -244,7 +244,7 @@ impl World {
 
     fn end_life(&mut self, member: Slot, power: bool) -> bool {
         let machine = &mut self.members[member];
-        // Dropping them may run code of the member.
+        // Dropping these handlers may run code of the member, so it happens outside the lock.
         let held = (machine.serve.take(), machine.stop.take(), machine.transfer_leadership.take());
         machine.paused = false;
         self.defer(Deferred::Drop(Box::new(held)));
@@ -397,7 +397,7 @@ impl World {
         self.members[member].address = address;
     }
 
-    /// Learns from a member's configuration who is to run at an address.
+    /// Learns from a member's configuration which member is to run at an address.
     pub(crate) fn learn_address(&mut self, id: MemberId, addresses: &[String]) {
         if self.slot_of(id).is_none()
             && let Some(machine) =

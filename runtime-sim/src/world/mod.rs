@@ -75,7 +75,7 @@ pub(crate) struct Life {
     pub mapped: Arc<()>,
     /// The member's clock while one of its tasks runs, since no time passes then; `NOT_RUNNING` otherwise.
     shown_ns: AtomicU64,
-    /// The number of times that the running task has read it.
+    /// The number of times that the running task has read the clock.
     clock_reads: AtomicU64,
     /// The number of times that the clock was set.
     clock_changes: AtomicU64,
@@ -166,7 +166,7 @@ pub struct Violation {
     pub event: u64,
 }
 
-/// `World::take_news` returns the names of counts up to this.
+/// [`World::take_news`] returns a name only while its count is at most this.
 const NEWS_MAX: u64 = 4;
 
 pub struct World {
@@ -177,7 +177,7 @@ pub struct World {
     armed: Vec<u64>,
     clockwork: Option<Waker>,
     deferred: Vec<Deferred>,
-    /// Spares the queue engine a look after each poll.
+    /// Whether `deferred` has items: the queue engine checks that after each poll, without the lock.
     has_deferred: Arc<AtomicBool>,
     pub links: Links,
     pub(crate) link_rng: Rng,
@@ -196,10 +196,10 @@ pub struct World {
     budget: u64,
     violations: Vec<Violation>,
     counts: Counters,
-    /// The names of counts that were still low when they grew, since the last look. None unless a guided search looks.
+    /// The names of counts that were still low when they grew, since `take_news`. None unless a guided search asks.
     news: Option<Vec<&'static str>>,
     over: bool,
-    /// The storm is over: nothing may fail any more.
+    /// The phase of faults is over: nothing may fail any more.
     pub is_calm: bool,
     /// Members that start from now on are recorded.
     pub record_life: Option<RecordLife>,
