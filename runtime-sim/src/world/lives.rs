@@ -76,8 +76,7 @@ impl World {
     /// disk.
     pub fn crash(&mut self, member: Slot) {
         if self.end_life(member, false) {
-            let World { members, disk_rng, .. } = self;
-            members[member].disk.lose_process(disk_rng);
+            self.members[member].disk.lose_process(&mut self.disk_rng);
             self.observe(&Happening::Died { member, power: false });
         }
     }
@@ -85,8 +84,7 @@ impl World {
     /// Cuts the machine's power, whether or not the process runs.
     pub fn lose_power(&mut self, member: Slot) {
         self.end_life(member, true);
-        let World { members, disk_rng, .. } = self;
-        let loss = members[member].disk.lose_power(disk_rng);
+        let loss = self.members[member].disk.lose_power(&mut self.disk_rng);
         self.record(&Event::PowerLoss {
             member,
             bytes: loss.bytes,
