@@ -1,7 +1,7 @@
 //! When a replica writes a checkpoint, and when it shortens the log. The test plays the disk.
+use crate::replica_install::member;
 use detcd_core::{
-    ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, SeededBugs, Span, Ticket,
-    View,
+    ClusterId, Config, Effect, Effects, Input, Moment, Replica, SeededBugs, Span, Ticket, View,
     checkpoint::LogPosition,
     replica::{Recovered, Restored},
     wal::{Reader, SegmentName},
@@ -25,13 +25,7 @@ struct Alone {
 
 impl Alone {
     fn new(snapshot_count: u64, catchup: u64) -> Alone {
-        let me = Member {
-            id: MemberId(1),
-            name: "m1".into(),
-            peer_urls: vec!["http://m1:2380".into()],
-            client_urls: vec!["http://m1:2379".into()],
-            is_learner: false,
-        };
+        let me = member(1);
         let cluster = ClusterId::of_members([me.id]);
         let config = Config {
             snapshot_count,

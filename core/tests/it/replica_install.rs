@@ -42,7 +42,7 @@ struct Trio {
     drafts: u64,
 }
 
-fn member(id: u64) -> Member {
+pub fn member(id: u64) -> Member {
     Member {
         id: MemberId(id),
         name: format!("m{id}"),

@@ -1,7 +1,8 @@
 //! No committed entry brings a member down: it would bring down all members, at every start.
+use crate::one_member::member;
 use bytes::Bytes;
 use detcd_core::state::State;
-use detcd_core::{ClusterId, Config, Member, MemberId, Rng};
+use detcd_core::{ClusterId, Config, Rng};
 use detcd_proto::Message as _;
 use detcd_proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest,
@@ -156,13 +157,7 @@ fn entry(rng: &mut Rng, index: u64) -> Entry {
 }
 
 fn config() -> Config {
-    let me = Member {
-        id: MemberId(1),
-        name: "one".to_string(),
-        peer_urls: vec!["http://127.0.0.1:2380".to_string()],
-        client_urls: Vec::new(),
-        is_learner: false,
-    };
+    let me = member(1, "one");
     Config::new(me.clone(), ClusterId(1), vec![me])
 }
 
