@@ -22,6 +22,15 @@ const TTL_MAX: i64 = 9_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unmodelled;
 
+/// The reason why a transaction changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    Compacted,
+    FutureRevision,
+    LeaseNotFound,
+    KeyNotFound,
+}
+
 /// The changes that one request makes in one revision.
 struct Changes<'a> {
     model: &'a mut Model,
@@ -126,8 +135,7 @@ impl Model {
     /// Collects the operations that the transaction executes. All comparisons, nested ones too, see the state before
     /// the transaction.
     fn choose(&self, txn: &TxnRequest, path: &mut Vec<Request>) {
-        let branch =
-            if txn.compare.iter().all(|guard| self.holds(guard)) { &txn.success } else { &txn.failure };
+        let branch = if self.succeeds(txn) { &txn.success } else { &txn.failure };
         for request in branch.iter().filter_map(|op| op.request.as_ref()) {
             match request {
                 Request::RequestTxn(nested) => self.choose(nested, path),
@@ -140,7 +148,7 @@ impl Model {
 
     /// Executes all operations in one revision, or none if one of them cannot succeed.
     fn run(&mut self, path: &[Request]) {
-        if !self.can_run(path) {
+        if self.check_path(path).is_err() {
             return;
         }
         let mut changes = self.begin();
@@ -153,23 +161,38 @@ impl Model {
         }
     }
 
-    fn can_run(&self, path: &[Request]) -> bool {
-        path.iter().enumerate().all(|(place, request)| match request {
-            Request::RequestRange(range) => {
-                range.revision == 0 || (self.compacted..=self.revision).contains(&range.revision)
+    /// Checks whether the transaction can be executed in this state.
+    pub fn check(&self, txn: &TxnRequest) -> Result<(), Refusal> {
+        let mut path = Vec::new();
+        self.choose(txn, &mut path);
+        self.check_path(&path)
+    }
+
+    fn check_path(&self, path: &[Request]) -> Result<(), Refusal> {
+        let exists = |key: &Bytes, earlier: &[Request]| {
+            let deletes = |request: &Request| matches!(request, Request::RequestDeleteRange(delete) if covers(delete, key));
+            self.get(key, self.revision).is_some() && !earlier.iter().any(deletes)
+        };
+        path.iter().enumerate().try_for_each(|(index, request)| match request {
+            Request::RequestRange(range) if range.revision > self.revision => Err(Refusal::FutureRevision),
+            Request::RequestRange(range) if range.revision != 0 && range.revision < self.compacted => {
+                Err(Refusal::Compacted)
             }
-            Request::RequestPut(put) => {
-                let is_deleted = |earlier: &Request| {
-                    matches!(earlier, Request::RequestDeleteRange(delete) if covers(delete, &put.key))
-                };
-                let exists = || {
-                    self.get(&put.key, self.revision).is_some() && !path[..place].iter().any(is_deleted)
-                };
-                (put.lease == 0 || self.leases.contains_key(&put.lease))
-                    && (!put.ignore_value && !put.ignore_lease || exists())
+            Request::RequestPut(put) if put.lease != 0 && !self.leases.contains_key(&put.lease) => {
+                Err(Refusal::LeaseNotFound)
             }
-            Request::RequestDeleteRange(_) | Request::RequestTxn(_) => true,
+            Request::RequestPut(put)
+                if (put.ignore_value || put.ignore_lease) && !exists(&put.key, &path[..index]) =>
+            {
+                Err(Refusal::KeyNotFound)
+            }
+            _ => Ok(()),
         })
+    }
+
+    /// Whether all comparisons of the transaction hold.
+    pub fn succeeds(&self, txn: &TxnRequest) -> bool {
+        txn.compare.iter().all(|guard| self.holds(guard))
     }
 
     fn holds(&self, guard: &Compare) -> bool {

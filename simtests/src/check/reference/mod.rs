@@ -10,7 +10,7 @@ mod hash;
 #[cfg(test)]
 mod tests;
 
-pub use apply::Unmodelled;
+pub use apply::{Refusal, Unmodelled};
 
 use bytes::Bytes;
 use detcd_proto::mvccpb::KeyValue;
