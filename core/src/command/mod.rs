@@ -16,8 +16,6 @@ pub mod txn;
 #[cfg(test)]
 mod check_tests;
 #[cfg(test)]
-mod model_tests;
-#[cfg(test)]
 mod replay_tests;
 #[cfg(test)]
 mod txn_tests;

@@ -9,6 +9,7 @@ mod corruption;
 mod damage;
 mod determinism;
 mod explore;
+mod model;
 mod plans;
 mod recordings;
 mod report;

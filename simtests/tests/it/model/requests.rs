@@ -1,12 +1,14 @@
 //! Random requests over few keys, so that they conflict often.
-use super::LEASES;
-use alloc::{vec, vec::Vec};
 use detcd_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, compare::TargetUnion,
     request_op::Request,
 };
 use proptest::{collection::vec as many, prelude::*, sample::select};
-pub(super) fn key() -> impl Strategy<Value = Vec<u8>> {
+
+/// The leases that exist.
+pub const LEASES: [i64; 3] = [-7, 1, 2];
+
+fn key() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => many(select(&b"abc"[..]), 1..3),
         1 => Just(vec![0]),
@@ -15,11 +17,11 @@ pub(super) fn key() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-pub(super) fn end() -> impl Strategy<Value = Vec<u8>> {
+fn end() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![2 => Just(vec![]), 1 => Just(vec![0]), 3 => key()]
 }
 
-pub(super) fn revision() -> impl Strategy<Value = i64> {
+fn revision() -> impl Strategy<Value = i64> {
     prop_oneof![6 => Just(0), 8 => 1..40i64, 1 => -3..0i64]
 }
 
@@ -28,7 +30,7 @@ fn sometimes(percent: u32) -> impl Strategy<Value = bool> {
     prop_oneof![percent => Just(true), 100 - percent => Just(false)]
 }
 
-pub(super) fn range() -> impl Strategy<Value = RangeRequest> {
+fn range() -> impl Strategy<Value = RangeRequest> {
     let filter = || prop_oneof![6 => Just(0), 1 => 1..30i64, 1 => Just(-1)];
     let interval = (key(), end(), prop_oneof![2 => Just(0), 1 => 1..6i64, 1 => Just(-2)], revision());
     let order = (0..3i32, 0..5i32, any::<bool>(), sometimes(15));
@@ -63,7 +65,7 @@ pub(super) fn range() -> impl Strategy<Value = RangeRequest> {
     )
 }
 
-pub(super) fn a_put() -> impl Strategy<Value = PutRequest> {
+fn a_put() -> impl Strategy<Value = PutRequest> {
     let lease = prop_oneof![5 => Just(0), 2 => select(&LEASES[..]), 1 => Just(99)];
     let flags = (any::<bool>(), sometimes(10), sometimes(10));
     (key(), many(select(&b"xy"[..]), 0..3), lease, flags).prop_map(|(key, value, lease, flags)| {
@@ -79,7 +81,7 @@ pub(super) fn a_put() -> impl Strategy<Value = PutRequest> {
     })
 }
 
-pub(super) fn a_delete() -> impl Strategy<Value = DeleteRangeRequest> {
+fn a_delete() -> impl Strategy<Value = DeleteRangeRequest> {
     (key(), end(), any::<bool>()).prop_map(|(key, end, prev_kv)| DeleteRangeRequest {
         key: key.into(),
         range_end: end.into(),
@@ -87,7 +89,7 @@ pub(super) fn a_delete() -> impl Strategy<Value = DeleteRangeRequest> {
     })
 }
 
-pub(super) fn guard() -> impl Strategy<Value = Compare> {
+fn guard() -> impl Strategy<Value = Compare> {
     let given = prop_oneof![
         (0..3i64).prop_map(TargetUnion::Version),
         (0..30i64).prop_map(TargetUnion::CreateRevision),
@@ -116,7 +118,7 @@ pub(super) fn guard() -> impl Strategy<Value = Compare> {
         })
 }
 
-pub(super) fn a_txn() -> impl Strategy<Value = TxnRequest> {
+fn a_txn() -> impl Strategy<Value = TxnRequest> {
     let simple = || {
         prop_oneof![
             3 => range().prop_map(Request::RequestRange),
@@ -137,7 +139,7 @@ pub(super) fn a_txn() -> impl Strategy<Value = TxnRequest> {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Op {
+pub enum Op {
     Put(PutRequest),
     Delete(DeleteRangeRequest),
     Txn(TxnRequest),
@@ -148,10 +150,11 @@ pub(super) enum Op {
     CompactStep(usize),
     Hash(i64),
     Changes(i64),
+    /// Keeps the current view, to compare it again at the end.
     Keep,
 }
 
-pub(super) fn op() -> impl Strategy<Value = Op> {
+pub fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         12 => a_put().prop_map(Op::Put),
         3 => a_delete().prop_map(Op::Delete),
