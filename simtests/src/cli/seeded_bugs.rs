@@ -7,8 +7,7 @@ use crate::{
     plan::token::Engine,
     run::Options,
     search::seeded_bugs::{
-        catalogue::{BUGS, Entry},
-        hunt::{Effort, Finds, hunt},
+        hunt::{Effort, Finds, hunt, profile},
         page::{Figures, page},
     },
 };
@@ -17,7 +16,6 @@ use detcd_core::{SeededBug, SeededBugs};
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::atomic::AtomicBool,
     time::Duration,
 };
 
@@ -100,44 +98,46 @@ fn read(file: &Path) -> Result<Figures, String> {
     serde_json::from_str(&json).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-fn options(args: &Bugs, entry: &Entry) -> Options {
-    // `run` has checked that this build has them.
-    let bugs = seeded(entry.bug.name()).unwrap_or(SeededBugs::NONE);
-    Options { engine: args.sim, profile: entry.profile(), bugs, ..Options::default() }
-}
-
 fn effort(args: &Bugs, seeds_max: u64, shrink: Option<Duration>) -> Effort {
     let jobs = args.jobs.unwrap_or_else(args::cores);
     Effort { catches: args.catches.max(1), seeds_max, jobs, shrink, explores: false }
 }
 
-fn search(args: &Bugs, entries: &[&Entry], effort: Effort, how: impl Fn(Options) -> Options + Sync) -> Finds {
-    let stop = AtomicBool::new(false);
-    let each = |entry: &Entry| how(options(args, entry));
-    hunt(entries, effort, each, &stop, |entry, caught| match caught {
+fn search(
+    args: &Bugs,
+    bugs: &[SeededBug],
+    effort: Effort,
+    vary: impl Fn(Options) -> Options + Sync,
+) -> Finds {
+    let options = |bug: SeededBug| {
+        // `run` has checked that this build has them.
+        let bugs = seeded(bug.name()).unwrap_or(SeededBugs::NONE);
+        vary(Options { engine: args.sim, profile: profile(bug), bugs, ..Options::default() })
+    };
+    hunt(bugs, effort, options, |bug, caught| match caught {
         Ok(catch) => eprintln!(
             "{:<28} {:>6} seeds {:>8.2} CPU s  {} (seed {:#x})",
-            entry.bug.name(),
+            bug.name(),
             catch.seeds,
             catch.cpu_ns as f64 / 1e9,
             catch.checker,
             catch.seed
         ),
-        Err(seeds) => eprintln!("{:<28} not found within {seeds} seeds", entry.bug.name()),
+        Err(seeds) => eprintln!("{:<28} not found within {seeds} seeds", bug.name()),
     })
 }
 
 fn show(args: &Bugs) -> Result<u8, String> {
-    let named = |names: &[String]| -> Vec<&Entry> {
-        BUGS.iter().filter(|entry| names.iter().any(|name| name == entry.bug.name())).collect()
+    let named = |names: &[String]| -> Vec<SeededBug> {
+        SeededBug::ALL.into_iter().filter(|bug| names.iter().any(|name| name == bug.name())).collect()
     };
-    let entries = match (args.only.is_empty(), args.explored.is_empty()) {
-        (true, true) => BUGS.iter().collect(),
+    let bugs = match (args.only.is_empty(), args.explored.is_empty()) {
+        (true, true) => SeededBug::ALL.to_vec(),
         _ => named(&args.only),
     };
     // Read before the long hunt, so that errors show at once.
     let earlier = args.with.as_deref().map_or(Ok(Figures::default()), read)?;
-    let finds = search(args, &entries, effort(args, args.budget, args.shrink), |options| options);
+    let finds = search(args, &bugs, effort(args, args.budget, args.shrink), |options| options);
     let compared = named(&args.unaimed);
     let by_harm = |options| Options { causes: false, ..options };
     let aimed = search(args, &compared, effort(args, args.budget, None), by_harm);
@@ -145,8 +145,8 @@ fn show(args: &Bugs) -> Result<u8, String> {
     let without = |options| Options { aims: false, ..by_harm(options) };
     let unaimed = search(args, &compared, effort(args, budget, None), without);
     let compared = named(&args.explored);
-    let unknown = |entry: &&Entry| !earlier.random.contains_key(entry.bug.name());
-    let unmeasured: Vec<&Entry> = compared.iter().copied().filter(unknown).collect();
+    let unknown = |bug: &SeededBug| !earlier.random.contains_key(bug.name());
+    let unmeasured: Vec<SeededBug> = compared.iter().copied().filter(unknown).collect();
     let random = search(args, &unmeasured, effort(args, args.budget, None), |options| options);
     let explores = Effort { explores: true, ..effort(args, args.budget, None) };
     let explored = search(args, &compared, explores, |options| options);
@@ -176,21 +176,21 @@ fn show(args: &Bugs) -> Result<u8, String> {
 }
 
 fn check(args: &Bugs, before: &Finds) -> Result<u8, String> {
-    let quick: Vec<&Entry> = BUGS
-        .iter()
-        .filter(|entry| {
-            let mean = before.get(entry.bug.name()).and_then(|found| found.seeds_mean());
+    let quick: Vec<SeededBug> = SeededBug::ALL
+        .into_iter()
+        .filter(|bug| {
+            let mean = before.get(bug.name()).and_then(|found| found.seeds_mean());
             mean.is_some_and(|mean| mean <= QUICK_SEEDS)
         })
         .zip(0..)
         .filter(|(_, number)| args.shard.is_none_or(|shard| number % shard.of == shard.index))
-        .map(|(entry, _)| entry)
+        .map(|(bug, _)| bug)
         .collect();
     let seeds_max = (QUICK_SEEDS * WORSE + SLACK) as u64 * args.catches.max(1);
     let finds = search(args, &quick, effort(args, seeds_max, None), |options| options);
     let mut worse = Vec::new();
-    for entry in &quick {
-        let name = entry.bug.name();
+    for bug in &quick {
+        let name = bug.name();
         let (was, is) = (
             before.get(name).and_then(|found| found.seeds_mean()).unwrap_or_default(),
             finds.get(name).and_then(|found| found.seeds_mean()),

@@ -1,16 +1,17 @@
 //! Measures how many random seeds and how much CPU time it takes to find each seeded bug, several times with different
 //! seeds.
-use super::catalogue::Entry;
 use crate::{
+    plan::profile::Profile,
     run::{self, Options, Verdict, thread_cpu_ns},
     search::{explore::Search, shrink},
 };
+use detcd_core::SeededBug;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -66,42 +67,63 @@ impl Found {
 /// Results by the name of the bug.
 pub type Finds = BTreeMap<String, Found>;
 
-/// Looks for these bugs. `tell` is called after each attempt, with the number of seeds if it found nothing.
+/// The profile whose runs can reach the bug.
+pub fn profile(bug: SeededBug) -> Profile {
+    match bug {
+        SeededBug::AuthNotReplayedEqually | SeededBug::ReadonlyEntryKeepsIndex => Profile::Auth,
+        SeededBug::ConfchangeBeforeNoop
+        | SeededBug::LearnerRefusesVote
+        | SeededBug::PendingConfStuck
+        | SeededBug::PromotionNotPersisted
+        | SeededBug::PromoteUnstarted
+        | SeededBug::MemberupdatePromotes => Profile::Members,
+        SeededBug::RestoredLogIsWhole
+        | SeededBug::LearnerLimitAtPropose
+        | SeededBug::VotePromiseForgotten => Profile::Restore,
+        SeededBug::CompactsTooMuch | SeededBug::AlarmClearedAlone | SeededBug::AlarmOfTheDead => {
+            Profile::Space
+        }
+        SeededBug::ValuesMovedInOrder => Profile::Values,
+        SeededBug::IntervalWatchMissesFirst => Profile::Watch,
+        _ => Profile::Swarm,
+    }
+}
+
+/// Looks for these bugs. `on_attempt` is called after each attempt, with the number of seeds if it found nothing.
 pub fn hunt(
-    entries: &[&Entry],
+    bugs: &[SeededBug],
     effort: Effort,
-    options: impl Fn(&Entry) -> Options + Sync,
-    stop: &AtomicBool,
-    tell: impl Fn(&Entry, Result<&Catch, u64>) + Sync,
+    options: impl Fn(SeededBug) -> Options + Sync,
+    on_attempt: impl Fn(SeededBug, Result<&Catch, u64>) + Sync,
 ) -> Finds {
     let next = AtomicUsize::new(0);
     let finds: Mutex<Finds> = Mutex::default();
-    let items = entries.len() * effort.catches as usize;
+    let items = bugs.len() * effort.catches as usize;
     std::thread::scope(|scope| {
         for _ in 0..effort.jobs.clamp(1, items.max(1)) {
             scope.spawn(|| {
                 loop {
                     let item = next.fetch_add(1, Ordering::Relaxed);
-                    if item >= items || stop.load(Ordering::Relaxed) {
+                    if item >= items {
                         return;
                     }
-                    let entry = entries[item / effort.catches as usize];
+                    let bug = bugs[item / effort.catches as usize];
                     let attempt = (item % effort.catches as usize) as u64;
-                    let options = options(entry);
+                    let options = options(bug);
                     let catch = if effort.explores { catch_by_search } else { catch };
-                    let caught = catch(attempt * STRIDE, effort.seeds_max, options, stop);
-                    tell(entry, caught.as_ref().map_err(|missed| missed.seeds));
+                    let caught = catch(attempt * STRIDE, effort.seeds_max, options);
+                    on_attempt(bug, caught.as_ref().map_err(|_| effort.seeds_max));
                     let smallest = match (&caught, effort.shrink) {
                         (Ok(catch), Some(budget)) if attempt == 0 => smallest(catch.seed, options, budget),
                         _ => None,
                     };
                     let mut finds = finds.lock().unwrap_or_else(PoisonError::into_inner);
-                    let found = finds.entry(entry.bug.name().to_owned()).or_default();
+                    let found = finds.entry(bug.name().to_owned()).or_default();
                     match caught {
                         Ok(catch) => found.catches.push(catch),
-                        Err(missed) => {
-                            found.missed_seeds += missed.seeds;
-                            found.missed_cpu_ns += missed.cpu_ns;
+                        Err(Missed { cpu_ns }) => {
+                            found.missed_seeds += effort.seeds_max;
+                            found.missed_cpu_ns += cpu_ns;
                         }
                     }
                     found.smallest = found.smallest.take().or(smallest);
@@ -118,33 +140,26 @@ pub fn hunt(
 
 /// An attempt that found nothing.
 struct Missed {
-    seeds: u64,
     cpu_ns: u64,
 }
 
 /// Runs seeds until one fails.
-fn catch(from: u64, seeds_max: u64, options: Options, stop: &AtomicBool) -> Result<Catch, Missed> {
+fn catch(from: u64, seeds_max: u64, options: Options) -> Result<Catch, Missed> {
     let mut cpu_ns = 0;
     for seed in from..from + seeds_max {
-        if stop.load(Ordering::Relaxed) {
-            return Err(Missed { seeds: seed - from, cpu_ns });
-        }
         let outcome = run::run(seed, options);
         cpu_ns += outcome.cpu_ns;
         if let Verdict::Fail { checker, .. } = outcome.verdict {
             return Ok(Catch { seed, seeds: seed - from + 1, cpu_ns, checker });
         }
     }
-    Err(Missed { seeds: seeds_max, cpu_ns })
+    Err(Missed { cpu_ns })
 }
 
 /// Searches until a run fails. The CPU time that the search itself takes counts, too.
-fn catch_by_search(from: u64, runs_max: u64, options: Options, stop: &AtomicBool) -> Result<Catch, Missed> {
+fn catch_by_search(from: u64, runs_max: u64, options: Options) -> Result<Catch, Missed> {
     let (mut search, mut cpu_ns) = (Search::new(from, 1, options), 0);
     for number in 1..=runs_max {
-        if stop.load(Ordering::Relaxed) {
-            return Err(Missed { seeds: number - 1, cpu_ns });
-        }
         let began = thread_cpu_ns();
         let attempt = search.choose();
         cpu_ns += thread_cpu_ns() - began;
@@ -156,7 +171,7 @@ fn catch_by_search(from: u64, runs_max: u64, options: Options, stop: &AtomicBool
             return Ok(Catch { seed: attempt.seed, seeds: number, cpu_ns, checker });
         }
     }
-    Err(Missed { seeds: runs_max, cpu_ns })
+    Err(Missed { cpu_ns })
 }
 
 fn smallest(seed: u64, options: Options, budget: Duration) -> Option<(String, u64)> {

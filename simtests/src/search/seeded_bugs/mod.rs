@@ -1,4 +1,4 @@
 //! Seeded bugs: defects compiled in on purpose, to prove that random seeds find them.
-pub mod catalogue;
 pub mod hunt;
+pub mod impossible;
 pub mod page;

@@ -1,8 +1,9 @@
 //! The page about seeded bugs: what each breaks, and how many seeds find it.
 use super::{
-    catalogue::{BUGS, IMPOSSIBLE, Impossible},
     hunt::{Finds, Found},
+    impossible::{IMPOSSIBLE, Impossible},
 };
+use detcd_core::SeededBug;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 
@@ -57,10 +58,10 @@ pub fn page(figures: &Figures, engine: &str) -> String {
          measures it and writes this page.\n\n\
          | bug | what it breaks | source | seeds |\n|---|---|---|---:|\n"
     );
-    for entry in BUGS {
-        if let Some(found) = figures.finds.get(entry.bug.name()) {
-            let source = if entry.seen_in.is_empty() { "own" } else { entry.seen_in };
-            let (bug, what, seeds) = (entry.bug.name(), entry.what, seeds(found));
+    for bug in SeededBug::ALL {
+        if let Some(found) = figures.finds.get(bug.name()) {
+            let source = if bug.seen_in().is_empty() { "own" } else { bug.seen_in() };
+            let (bug, what, seeds) = (bug.name(), bug.what(), seeds(found));
             writeln!(page, "| `{bug}` | {what} | {source} | {seeds} |").expect("a String takes everything");
         }
     }
