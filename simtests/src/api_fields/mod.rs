@@ -1,6 +1,7 @@
-//! Writes `docs/api-fields.md`: each field of a request, and what sends it in the simulator. The fields come from the
-//! .proto files. For the KV, Lease and Watch services, the senders come from requests that the workload and the watchers
-//! really make; the requests of other clients are listed here.
+//! Tests that the simulator sends every field of every request in the .proto files, apart from those in [`LEFT_OUT`].
+//!
+//! For the KV, Lease and Watch services, the test reads requests that the workload and the watchers really make. The
+//! requests of other clients are listed in [`OTHERS`].
 mod schema;
 
 use self::schema::{Schema, Sent};
@@ -14,47 +15,44 @@ use detcd_jepsen_like::{
 };
 use detcd_proto::{Message, etcdserverpb as pb};
 use detcd_runtime_sim::{Concern, Rng};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-    fs,
-    path::Path,
-};
-
-const PAGE: &str = "docs/api-fields.md";
+use std::{collections::BTreeSet, fs};
 
 const FILES: [&str; 4] =
     ["etcdserverpb/rpc.proto", "authpb/auth.proto", "v3lockpb/v3lock.proto", "v3electionpb/v3election.proto"];
 
 /// Messages that other clients send, with every field that is not in [`LEFT_OUT`].
-const OTHERS: &[(&str, &[&str])] = &[
-    (
-        "operator (profiles `members` and `restore`)",
-        &["MemberAddRequest", "MemberRemoveRequest", "MemberUpdateRequest", "MemberPromoteRequest"],
-    ),
-    ("status poller", &["LeaseTimeToLiveRequest", "LeaseLeasesRequest", "StatusRequest", "LeaderRequest"]),
-    (
-        "lock clients",
-        &["LockRequest", "UnlockRequest", "CampaignRequest", "ProclaimRequest", "ResignRequest", "LeaderKey"],
-    ),
-    ("restricted users (profile `auth`)", &["AuthenticateRequest"]),
-    (
-        "administrator (profile `auth`)",
-        &[
-            "AuthEnableRequest",
-            "AuthDisableRequest",
-            "AuthUserAddRequest",
-            "AuthUserDeleteRequest",
-            "AuthUserChangePasswordRequest",
-            "AuthUserGrantRoleRequest",
-            "AuthUserRevokeRoleRequest",
-            "AuthRoleAddRequest",
-            "AuthRoleDeleteRequest",
-            "AuthRoleGrantPermissionRequest",
-            "AuthRoleRevokePermissionRequest",
-            "Permission",
-        ],
-    ),
+const OTHERS: &[&str] = &[
+    // The operator, in the profiles `members` and `restore`.
+    "MemberAddRequest",
+    "MemberRemoveRequest",
+    "MemberUpdateRequest",
+    "MemberPromoteRequest",
+    // The status poller.
+    "LeaseTimeToLiveRequest",
+    "LeaseLeasesRequest",
+    "StatusRequest",
+    "LeaderRequest",
+    // Lock clients.
+    "LockRequest",
+    "UnlockRequest",
+    "CampaignRequest",
+    "ProclaimRequest",
+    "ResignRequest",
+    "LeaderKey",
+    // Restricted users and their administrator, in the profile `auth`.
+    "AuthenticateRequest",
+    "AuthEnableRequest",
+    "AuthDisableRequest",
+    "AuthUserAddRequest",
+    "AuthUserDeleteRequest",
+    "AuthUserChangePasswordRequest",
+    "AuthUserGrantRoleRequest",
+    "AuthUserRevokeRoleRequest",
+    "AuthRoleAddRequest",
+    "AuthRoleDeleteRequest",
+    "AuthRoleGrantPermissionRequest",
+    "AuthRoleRevokePermissionRequest",
+    "Permission",
 ];
 
 const OPERATORS_CALL: &str = "no simulated client makes this call";
@@ -81,31 +79,28 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("AuthUserChangePasswordRequest.hashedPassword", BY_SERVER),
 ];
 
-/// Requests of each operation to look at.
+/// The number of requests that are drawn for each kind of operation.
 const REQUESTS: u64 = 4_000;
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace")
-}
 
 fn schema() -> Schema {
     let mut schema = Schema::default();
     for file in FILES {
-        schema.add(&fs::read_to_string(root().join("proto/proto").join(file)).unwrap());
+        schema.add(
+            &fs::read_to_string(format!("{}/../proto/proto/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap(),
+        );
     }
     schema
 }
 
-/// One kind of operation each, by its name in plans.
-fn single_mixes() -> Vec<(String, Mix)> {
+/// One mix for each kind of operation, with only that kind.
+fn single_mixes() -> Vec<Mix> {
     let none = serde_json::to_value(Mix::default()).unwrap();
-    let names = none.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    let only = |name: String| {
+    let only = |name: &String| {
         let mut mix = none.clone();
-        mix[name.as_str()] = 1.into();
-        (name, serde_json::from_value(mix).unwrap())
+        mix[name] = 1.into();
+        serde_json::from_value(mix).unwrap()
     };
-    names.into_iter().map(only).collect()
+    none.as_object().unwrap().keys().map(only).collect()
 }
 
 fn read_request(schema: &Schema, request: &Request, sent: &mut Sent) {
@@ -200,47 +195,25 @@ fn fields(schema: &Schema) -> Vec<(String, String)> {
     all
 }
 
-fn table(schema: &Schema) -> (String, Vec<String>) {
-    let mut senders: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    let mut values = BTreeSet::new();
-    let workload = single_mixes().into_iter().map(|(name, mix)| (format!("`{name}`"), sent_by(schema, mix)));
-    for (name, sent) in workload.chain([("watchers".to_owned(), sent_by_watchers(schema))]) {
-        for (message, field, value) in sent {
-            match value {
-                Some(value) => {
-                    values.insert((message, field, value));
-                }
-                None => senders.entry((message, field)).or_default().push(name.clone()),
-            }
+#[test]
+fn every_field_of_a_request_is_sent_or_has_a_reason() {
+    let schema = schema();
+    let mut sent = sent_by_watchers(&schema);
+    sent.extend(single_mixes().into_iter().flat_map(|mix| sent_by(&schema, mix)));
+    let mut wrong = Vec::new();
+    let mut unused_reasons: BTreeSet<&str> = LEFT_OUT.iter().map(|(name, _)| *name).collect();
+    for (message, field) in fields(&schema) {
+        let name = if field.is_empty() { message.clone() } else { format!("{message}.{field}") };
+        let left_out = LEFT_OUT.iter().find(|(left_out, _)| *left_out == name || *left_out == message);
+        let is_sent = sent.contains(&(message.clone(), field, None));
+        match left_out {
+            Some(_) if is_sent => wrong.push(format!("{name} is sent, and listed as left out")),
+            Some((left_out, _)) => _ = unused_reasons.remove(left_out),
+            None if is_sent || OTHERS.contains(&message.as_str()) => {}
+            None => wrong.push(format!("{name} is sent by no simulated client, and no reason is listed")),
         }
     }
-    let mut wrong = Vec::new();
-    let mut left_out: BTreeSet<&str> = LEFT_OUT.iter().map(|(name, _)| *name).collect();
-    let mut text = String::new();
-    for (message, field) in fields(schema) {
-        let name = if field.is_empty() { message.clone() } else { format!("{message}.{field}") };
-        let sent = senders.remove(&(message.clone(), field.clone()));
-        let reason = LEFT_OUT.iter().find(|(left, _)| *left == name || *left == message);
-        let other = OTHERS.iter().find(|(_, messages)| messages.contains(&message.as_str()));
-        let cell = match (sent, reason, other) {
-            (Some(senders), None, _) => senders.join(", "),
-            (None, Some((left, reason)), _) => {
-                left_out.remove(left);
-                format!("not simulated: {reason}")
-            }
-            (None, None, Some((client, _))) => (*client).to_owned(),
-            (Some(_), Some(_), _) => {
-                wrong.push(format!("{name} is sent, and listed as left out"));
-                continue;
-            }
-            (None, None, None) => {
-                wrong.push(format!("{name} is sent by no simulated client, and no reason is listed"));
-                continue;
-            }
-        };
-        writeln!(text, "| `{name}` | {cell} |").unwrap();
-    }
-    wrong.extend(left_out.into_iter().map(|name| format!("{name} is no field of a request")));
+    wrong.extend(unused_reasons.into_iter().map(|name| format!("{name} is no field of a request")));
     for (message, field) in [
         ("RangeRequest", "sort_order"),
         ("RangeRequest", "sort_target"),
@@ -248,31 +221,9 @@ fn table(schema: &Schema) -> (String, Vec<String>) {
         ("Compare", "target"),
     ] {
         let kind = &schema.messages[message].values().find(|known| known.name == field).unwrap().kind;
-        let missing = schema
-            .values(kind)
-            .filter(|value| !values.contains(&(message.to_owned(), field.to_owned(), (*value).clone())));
+        let is_sent = |value: &String| sent.contains(&(message.into(), field.into(), Some(value.clone())));
+        let missing = schema.values(kind).filter(|value| !is_sent(value));
         wrong.extend(missing.map(|value| format!("no client sends {message}.{field} with {value}")));
     }
-    (text, wrong)
-}
-
-#[test]
-fn every_field_of_a_request_is_sent_or_has_a_reason() {
-    let (rows, wrong) = table(&schema());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let page = format!(
-        "# Fields in the simulator\n\n\
-         Each field of a request, and what sends it in a [simulated](simulator.md) cluster under faults. Names in code \
-         font are operations of the\nworkload, as in a plan's `mix`. A test writes this table from the requests that \
-         clients make, and fails if a field is missing:\n`UPDATE=1 cargo test -p detcd-simtests --lib api_fields`.\n\n\
-         | field | sent by |\n|---|---|\n{rows}"
-    );
-    let path = root().join(PAGE);
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).unwrap();
-    }
-    assert!(
-        fs::read_to_string(&path).unwrap_or_default() == page,
-        "{PAGE} is out of date; UPDATE=1 writes it"
-    );
 }

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub struct Field {
     pub name: String,
-    /// Without its package.
+    /// The name of the field's type, without its package.
     pub kind: String,
 }
 
 #[derive(Debug, Default)]
 pub struct Schema {
-    /// Fields by number.
+    /// The fields of each message, by number.
     pub messages: BTreeMap<String, BTreeMap<u64, Field>>,
-    /// Names by value.
+    /// The names in each enum, by value.
     enums: BTreeMap<String, BTreeMap<u64, String>>,
     /// The requests of all calls, in the order of the files.
     pub requests: Vec<String>,
@@ -46,13 +46,13 @@ impl Schema {
                 }
                 [kind, name] if line.ends_with('{') => blocks.push((kind, name)),
                 [name, value] if blocks.last().is_some_and(|(kind, _)| *kind == "enum") => {
-                    let (_, kind) = blocks.last().expect("it was looked at");
+                    let (_, kind) = blocks.last().expect("the guard has found it");
                     let value = value.parse().expect("values of enums are numbers");
                     self.enums.entry((*kind).to_owned()).or_default().insert(value, name.to_owned());
                 }
                 [.., kind, name, number] if blocks.iter().any(|(kind, _)| *kind == "message") => {
                     let (_, message) =
-                        blocks.iter().rfind(|(kind, _)| *kind == "message").expect("it was looked at");
+                        blocks.iter().rfind(|(kind, _)| *kind == "message").expect("the guard has found it");
                     let kind = kind.rsplit('.').next().unwrap_or(kind).to_owned();
                     let field = Field { name: name.to_owned(), kind };
                     let number = number.parse().expect("fields have numbers");
