@@ -100,7 +100,7 @@ pub fn profile(text: &str) -> Result<Profile, String> {
 #[derive(Args, Clone)]
 pub struct HowArgs {
     /// Seed a known bug in every member
-    #[arg(long = "seeded-bug", alias = "plant", value_name = "BUG", value_parser = SeededBug::ALL.map(SeededBug::name), hide_possible_values = true)]
+    #[arg(long = "seeded-bug",  value_name = "BUG", value_parser = SeededBug::ALL.map(SeededBug::name), hide_possible_values = true)]
     bug: Option<String>,
     /// Check consequences only: not whether a member sent a message before its disk had synced, but whether that did
     /// harm

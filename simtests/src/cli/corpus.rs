@@ -51,7 +51,7 @@ enum Command {
         #[arg(value_name = "TOKEN|FILE|SEED", required = true)]
         what: Vec<String>,
         /// The description of the bug
-        #[arg(long, alias = "story")]
+        #[arg(long)]
         description: String,
         /// The file, without its ending
         #[arg(long, value_name = "NAME", default_value = "found")]

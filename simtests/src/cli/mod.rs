@@ -5,6 +5,7 @@ mod coverage;
 mod explain;
 mod explore;
 mod merge;
+mod old_names;
 mod pool;
 mod recording;
 mod replay;
@@ -80,7 +81,6 @@ enum Command {
     Coverage(coverage::Coverage),
     Shrink(shrink::Shrink),
     Explain(explain::Explain),
-    #[command(alias = "museum")]
     Bugs(seeded_bugs::Bugs),
     /// Merge the summaries of several machines
     Merge(merge::Merge),
@@ -140,7 +140,7 @@ fn arguments() -> clap::Command {
         let help = help.to_string().replace("cargo etcdsim-bugs", "etcdsim");
         command.after_long_help(help.replace("cargo etcdsim", "etcdsim").replace("swarm-m7", "swarm-q7"))
     };
-    let command = Cli::command();
+    let command = old_names::accept(Cli::command());
     if HAS_MADSIM { command } else { installed(command).mut_subcommands(installed) }
 }
 

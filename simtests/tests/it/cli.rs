@@ -51,7 +51,7 @@ fn help_has_examples_and_wrong_usage_exits_with_2() {
         &["replay"],
         &["replay", "0xzz"],
         &["replay", "no-such-token"],
-        &["run", "--plant", "no_such_bug"],
+        &["run", "--seeded-bug", "no_such_bug"],
         &["merge"],
         &["merge", "no-such-file"],
         &["coverage", "no-such-file"],
@@ -61,6 +61,18 @@ fn help_has_examples_and_wrong_usage_exits_with_2() {
         let output = etcdsim(wrong);
         assert_eq!(output.status.code(), Some(2), "{wrong:?}");
         assert!(!output.stderr.is_empty(), "{wrong:?}");
+    }
+}
+
+#[test]
+fn the_spellings_of_version_0_1_0_still_work() {
+    for args in [
+        &["museum"][..],
+        &["run", "--plant", "dup_votes"],
+        &["replay", "--plant", "dup_votes"],
+        &["corpus", "add", "--story", "x"],
+    ] {
+        assert!(etcdsim(&[args, &["--help"]].concat()).status.success(), "{args:?}");
     }
 }
 
@@ -213,12 +225,23 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     let dir = folder.file("corpus");
     let corpus = |args: &[&str]| etcdsim(&[&["corpus", "--dir", &dir], args].concat());
     assert_eq!(corpus(&["add", "7"]).status.code(), Some(2), "the description is missing");
-    assert_eq!(corpus(&["add", "7", "--story", "  "]).status.code(), Some(2), "the description is missing");
-    assert_eq!(corpus(&["add", "7", "--story", "x", "--to", "../y"]).status.code(), Some(2));
-    assert_eq!(corpus(&["add", "7-swarm-m99999", "--story", "x"]).status.code(), Some(3));
+    assert_eq!(
+        corpus(&["add", "7", "--description", "  "]).status.code(),
+        Some(2),
+        "the description is missing"
+    );
+    assert_eq!(corpus(&["add", "7", "--description", "x", "--to", "../y"]).status.code(), Some(2));
+    assert_eq!(corpus(&["add", "7-swarm-m99999", "--description", "x"]).status.code(), Some(3));
 
-    let added =
-        corpus(&["add", "7", "2-quick-m7", "--story", "Once upon a time\nthere was a bug.", "--to", "tale"]);
+    let added = corpus(&[
+        "add",
+        "7",
+        "2-quick-m7",
+        "--description",
+        "Once upon a time\nthere was a bug.",
+        "--to",
+        "tale",
+    ]);
     assert_eq!(added.status.code(), Some(0), "{}", text(&added.stderr));
     // A failure with options that a token does not contain is saved as a file.
     let out = folder.file("out");
@@ -227,7 +250,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     let file = fs::read_dir(folder.file("out/failures")).unwrap().next().unwrap().unwrap();
     let (path, name) = (file.path(), file.file_name().into_string().unwrap());
     assert_eq!(
-        corpus(&["add", path.to_str().unwrap(), "--story", "A bird.", "--to", "tale"]).status.code(),
+        corpus(&["add", path.to_str().unwrap(), "--description", "A bird.", "--to", "tale"]).status.code(),
         Some(0)
     );
     let tale = fs::read_to_string(folder.file("corpus/tale.txt")).unwrap();
@@ -296,7 +319,7 @@ fn the_same_number_of_runs_gives_the_same_explanation() {
 #[cfg(not(feature = "seeded-bugs"))]
 #[test]
 fn a_build_without_seeded_bugs_names_the_command_that_has_them() {
-    let output = etcdsim(&["run", "--plant", "vote_no_sync"]);
+    let output = etcdsim(&["run", "--seeded-bug", "vote_no_sync"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("--features seeded-bugs"), "{}", text(&output.stderr));
 }
