@@ -1,24 +1,15 @@
-//! Parsers of arguments, and the options that all commands share that run seeds.
+//! Values of flags that several commands have, and their parsers.
 use crate::{
-    plan::{
-        profile::Profile,
-        token::{Engine, Token, parse_seed},
-    },
-    report::{How, Summary},
-    run::{Options, SpecChecks},
+    plan::token::parse_seed,
+    report::{Failure, Summary},
 };
-use clap::{Args, ValueEnum};
-use detcd_core::{SeededBug, SeededBugs};
+use clap::ValueEnum;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
     pub first: u64,
     pub count: u64,
-}
-
-pub fn seed(text: &str) -> Result<u64, String> {
-    parse_seed(text)
 }
 
 /// `1000`, `5000..6000`, or `9c1f..+500` for 500 seeds.
@@ -92,93 +83,6 @@ pub fn percent(text: &str) -> Result<u32, String> {
     }
 }
 
-pub fn profile(text: &str) -> Result<Profile, String> {
-    text.parse()
-}
-
-/// Options that change a run and are not part of a token.
-#[derive(Args, Clone)]
-pub struct HowArgs {
-    /// Seed a known bug in every member
-    #[arg(long = "seeded-bug",  value_name = "BUG", value_parser = SeededBug::ALL.map(SeededBug::name), hide_possible_values = true)]
-    bug: Option<String>,
-    /// Check consequences only: not whether a member sent a message before its disk had synced, but whether that did
-    /// harm
-    #[arg(long)]
-    consequences_only: bool,
-    /// Use no triggered faults, but as many at random times
-    #[arg(long)]
-    no_aim: bool,
-    /// Report a violation at this event, to test the reporting
-    #[arg(long, value_name = "EVENT", hide = true)]
-    canary: Option<u64>,
-    /// Compare Raft with its specification in every run, not only in a fifth of them
-    #[arg(long)]
-    spec: bool,
-    /// Compare Raft with its specification in every run, and check nothing else
-    #[arg(long, conflicts_with = "spec")]
-    spec_only: bool,
-}
-
-impl HowArgs {
-    pub fn how(&self) -> How {
-        let HowArgs { bug, consequences_only, no_aim, canary, spec, spec_only } = self.clone();
-        How { bug, consequences_only, no_aim, canary, spec, spec_only }
-    }
-}
-
-pub fn options(how: &How, profile: Profile, engine: Engine) -> Result<Options, String> {
-    let bugs = match &how.bug {
-        None => SeededBugs::NONE,
-        Some(name) => seeded(name)?,
-    };
-    Ok(Options {
-        engine,
-        profile,
-        bugs,
-        aims: !how.no_aim,
-        causes: !how.consequences_only,
-        canary: how.canary,
-        spec: match (how.spec, how.spec_only) {
-            (_, true) => SpecChecks::Only,
-            (true, false) => SpecChecks::Always,
-            (false, false) => SpecChecks::Planned,
-        },
-        ..Options::default()
-    })
-}
-
-/// The run without its seed, for a summary.
-pub fn label(how: &How, profile: Profile, engine: Engine) -> String {
-    let token = Token::now(0, profile, engine).to_string();
-    let mut label = token.trim_start_matches("0-").to_string();
-    if let Some(bug) = &how.bug {
-        label.push_str(&format!(" with {bug}"));
-    }
-    if how.consequences_only {
-        label.push_str(" by consequences only");
-    }
-    if how.no_aim {
-        label.push_str(" without aiming");
-    }
-    if how.spec || how.spec_only {
-        label.push_str(if how.spec { " with Raft's specification" } else { " by Raft's specification only" });
-    }
-    label
-}
-
-pub fn seeded(name: &str) -> Result<SeededBugs, String> {
-    if !cfg!(feature = "seeded-bugs") {
-        return Err(
-            "this etcdsim was built without seeded bugs. With them: cargo etcdsim-bugs …, which is\n  \
-             cargo run --release -p detcd-simtests --features seeded-bugs --bin etcdsim -- …"
-                .to_string(),
-        );
-    }
-    let bug = SeededBug::ALL.into_iter().find(|bug| bug.name() == name);
-    bug.map(SeededBugs::only).ok_or_else(|| format!("there is no seeded bug {name}"))
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Form {
     /// For people
@@ -191,6 +95,14 @@ pub enum Form {
 }
 
 impl Form {
+    /// Prints to standard error if a tool reads the summary from standard output.
+    pub fn print_failure(self, failure: &Failure) {
+        match self {
+            Form::Text => println!("{failure}"),
+            Form::Json | Form::Junit => eprintln!("{failure}"),
+        }
+    }
+
     pub fn show(self, summary: &Summary) -> String {
         match self {
             Form::Text => summary.to_string(),

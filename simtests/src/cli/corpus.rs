@@ -1,10 +1,8 @@
 //! `etcdsim corpus`: runs that once failed, kept with a description.
 use super::{
-    CLEAN, Error,
     args::{self, Form},
-    exit_code,
-    pool::{Done, Pool, Task, cpu_time},
-    run::nanos,
+    exit::{self, CLEAN, Error},
+    pool::{Done, Pool, Task},
     subject::{Selected, select},
 };
 use crate::{
@@ -12,15 +10,13 @@ use crate::{
         profile::Profile,
         token::{Engine, Token},
     },
-    report::{Failure, How, Stored, Summary},
+    report::{Failure, RunFlags, SavedRun, Summary, files},
     search::corpus::{self, Entry},
 };
 use clap::{Args, Subcommand};
 use std::{
-    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
-    time::Instant,
 };
 
 /// Keep runs that once failed, each with a description, and run them again
@@ -96,13 +92,16 @@ fn add(folder: &Path, what: &[String], description: &str, to: &str) -> Result<u8
     }
     let mut lines = Vec::new();
     for text in what {
-        let Selected { token, how, saved } = select(text, Profile::Swarm, Engine::default(), How::default())?;
-        if how.bug.is_some() {
+        let Selected { token, flags, saved } =
+            select(text, Profile::Swarm, Engine::default(), RunFlags::default())?;
+        if flags.bug.is_some() {
             return Err(format!("{text}: a failure with a seeded bug does not belong into the corpus").into());
         }
         match saved {
             // The token is enough.
-            Some(saved) if how == How::default() && saved.run.is_none() => lines.push(token.to_string()),
+            Some(saved) if flags == RunFlags::default() && saved.run.is_none() => {
+                lines.push(token.to_string())
+            }
             None => lines.push(token.to_string()),
             Some(_) => {
                 let path = Path::new(text);
@@ -110,38 +109,34 @@ fn add(folder: &Path, what: &[String], description: &str, to: &str) -> Result<u8
                 let name = name.filter(|name| name.ends_with(".json"));
                 let name =
                     name.ok_or_else(|| format!("{text}: the name of a saved failure ends in .json"))?;
-                copy(path, &folder.join(&name))?;
+                let copy = folder.join(&name);
+                files::create_folder(folder)?;
+                fs::copy(path, &copy).map_err(|error| files::error_at(&copy, error))?;
                 lines.push(name);
             }
         }
     }
     let path = folder.join(format!("{to}.txt"));
-    let before = if path.exists() { corpus::read_text(&path)? } else { String::new() };
+    let before = if path.exists() { files::read(&path)? } else { String::new() };
     let description: String = description.trim().lines().map(|line| format!("# {}\n", line.trim())).collect();
     let text = format!("{before}{description}{}\n", lines.join("\n"));
-    fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+    files::create_folder(folder)?;
+    files::write(&path, text)?;
     println!("{}: {}", path.display(), lines.join(", "));
     Ok(CLEAN)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), String> {
-    if let Some(folder) = to.parent() {
-        fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    }
-    fs::copy(from, to).map(|_| ()).map_err(|error| format!("{}: {error}", to.display()))
-}
-
 fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Result<u8, Error> {
-    let mut runs: Vec<(String, Task, How)> = Vec::new();
-    let mut labels = BTreeSet::new();
-    let mut add = |place: String, token: Token, how: How, run: Option<Box<Stored>>| -> Result<(), String> {
-        let options = args::options(&how, token.profile, token.engine)?;
-        labels.insert(args::label(&how, token.profile, token.engine));
-        let branched = || Stored::branched(token, options);
-        runs.push((place, Task { seed: token.seed, options, run: run.or_else(branched) }, how));
-        Ok(())
-    };
+    let mut runs: Vec<(String, Task, RunFlags)> = Vec::new();
+    let mut summary = Summary::default();
+    let mut add =
+        |place: String, token: Token, flags: RunFlags, run: Option<Box<SavedRun>>| -> Result<(), String> {
+            let options = flags.options(token.profile, token.engine)?;
+            summary.runs.insert(flags.label(token.profile, token.engine));
+            let branched = || SavedRun::branched(token, options);
+            runs.push((place, Task { seed: token.seed, options, run: run.or_else(branched) }, flags));
+            Ok(())
+        };
     if what.is_empty() {
         for entry in corpus::read(folder)? {
             if let Some(why) = entry.token.unsupported() {
@@ -150,46 +145,40 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
             }
             match entry.outdated() {
                 Some(_) => eprintln!("outdated, not run: {} (`corpus prune` drops it)", entry.place()),
-                None => add(entry.place(), entry.token, entry.how, entry.run)?,
+                None => add(entry.place(), entry.token, entry.flags, entry.run)?,
             }
         }
     } else {
         for text in what {
-            let Selected { token, how, saved } =
-                select(text, Profile::Swarm, Engine::default(), How::default())?;
-            add(text.clone(), token, how, saved.and_then(|saved| saved.run))?;
+            let Selected { token, flags, saved } =
+                select(text, Profile::Swarm, Engine::default(), RunFlags::default())?;
+            add(text.clone(), token, flags, saved.and_then(|saved| saved.run))?;
         }
     }
 
     let mut pool = Pool::new(jobs.unwrap_or_else(args::cores).min(runs.len().max(1)))?;
     pool.keep_going = true;
-    let began = Instant::now();
-    let mut summary = Summary { jobs: pool.jobs as u64, runs: labels, ..Summary::default() };
+
     let each = |done: Done| {
         let Done { number, options, outcome, .. } = done;
         summary.add(&outcome);
-        let (place, _, how) = &runs[number as usize];
-        if let Some(failure) = Failure::of(&outcome, options, how) {
+        let (place, _, flags) = &runs[number as usize];
+        if let Some(failure) = Failure::of(&outcome, options, flags) {
             summary.add_failure(&failure);
             eprintln!("{place}");
-            match form {
-                Form::Text => println!("{failure}"),
-                Form::Json | Form::Junit => eprintln!("{failure}"),
-            }
+            form.print_failure(&failure);
         }
         Ok(())
     };
     let task = |number: u64| runs.get(usize::try_from(number).ok()?).map(|(_, task, _)| task.clone());
     pool.run(task, each)?;
-    summary.wall_ns = nanos(began.elapsed());
-    summary.cpu_ns = nanos(cpu_time());
-    summary.interrupted = pool.is_interrupted();
+    pool.finish(&mut summary);
     match form {
         // Counts mean little for a handful of seeds.
         Form::Text => println!("{} of {} runs of the corpus are clean", summary.clean(), runs.len()),
         Form::Json | Form::Junit => println!("{}", form.show(&summary)),
     }
-    Ok(exit_code(&summary))
+    Ok(exit::of_summary(&summary))
 }
 
 fn prune(folder: &Path, dry_run: bool) -> Result<u8, Error> {
@@ -203,9 +192,9 @@ fn prune(folder: &Path, dry_run: bool) -> Result<u8, Error> {
     if dry_run {
         return Ok(CLEAN);
     }
-    for file in corpus::files(folder)? {
+    for file in corpus::lists(folder)? {
         let dropped = |line: usize| old.iter().any(|entry| entry.file == file && entry.line == line);
-        let text = corpus::read_text(&file)?;
+        let text = files::read(&file)?;
         let lines: Vec<&str> = text.lines().collect();
         let kept: Vec<&str> =
             lines.iter().enumerate().filter(|(n, _)| !dropped(n + 1)).map(|(_, line)| *line).collect();
@@ -213,12 +202,11 @@ fn prune(folder: &Path, dry_run: bool) -> Result<u8, Error> {
             continue;
         }
         // A file without runs is removed with its description.
-        let about = |error: std::io::Error| format!("{}: {error}", file.display());
         if kept.iter().all(|line| corpus::run_of(line).is_none()) {
-            fs::remove_file(&file).map_err(about)?;
+            fs::remove_file(&file).map_err(|error| files::error_at(&file, error))?;
             println!("{}: no run is left, removed", file.display());
         } else {
-            fs::write(&file, kept.join("\n") + "\n").map_err(about)?;
+            files::write(&file, kept.join("\n") + "\n")?;
         }
     }
     Ok(CLEAN)

@@ -1,6 +1,9 @@
 //! `etcdsim coverage`: which faults and moments happened, and which never did. A fault that never happens tests
 //! nothing.
-use super::{CLEAN, Error, VIOLATION, merge};
+use super::{
+    exit::{CLEAN, Error, VIOLATION},
+    merge,
+};
 use crate::{
     plan::profile::Profile,
     report::{Summary, is_fault, never},

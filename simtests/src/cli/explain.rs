@@ -1,5 +1,9 @@
 //! `etcdsim explain`: leads from a failure to its cause.
-use super::{BROKEN, CLEAN, Error, UNKNOWN, VIOLATION, args, subject::Subject};
+use super::{
+    args,
+    exit::{self, Error},
+    subject::Subject,
+};
 use crate::{
     report::explain::{Detail, explain},
     run::{self, Options, Verdict, trials::Trials},
@@ -62,11 +66,6 @@ impl Explain {
         if let Some(diverged) = ran.diverged {
             println!("\nThe replay differs from the recording: {diverged}");
         }
-        Ok(match outcome.verdict {
-            Verdict::Clean => CLEAN,
-            Verdict::Fail { .. } => VIOLATION,
-            Verdict::Unknown(_) => UNKNOWN,
-            Verdict::Broken(_) => BROKEN,
-        })
+        Ok(exit::of_verdict(&outcome.verdict))
     }
 }

@@ -1,7 +1,7 @@
 //! `etcdsim run --explore`: the threads of a pool share one search.
 use super::pool::Task;
 use crate::{
-    report::Stored,
+    report::SavedRun,
     run::{Options, Outcome},
     search::explore::{Attempt, Search},
 };
@@ -26,7 +26,7 @@ impl SharedSearch {
     pub fn choose(&self) -> Task {
         let attempt = self.search().choose();
         let (plan, choices) = (attempt.plan(self.options), RecordedChoices::default());
-        Task { seed: attempt.seed, options: self.options, run: Some(Box::new(Stored { plan, choices })) }
+        Task { seed: attempt.seed, options: self.options, run: Some(Box::new(SavedRun { plan, choices })) }
     }
 
     /// Runs a task and lets the search learn from it.

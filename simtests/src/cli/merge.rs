@@ -1,11 +1,11 @@
 //! `etcdsim merge`: merges the summaries of several machines.
-use super::{Error, args::Form, exit_code};
-use crate::report::Summary;
-use clap::Args;
-use std::{
-    fs,
-    path::{Path, PathBuf},
+use super::{
+    args::Form,
+    exit::{self, Error},
 };
+use crate::report::{Summary, files};
+use clap::Args;
+use std::path::{Path, PathBuf};
 
 /// Merge the summaries of several machines
 #[derive(Args)]
@@ -33,43 +33,37 @@ impl Merge {
     pub(super) fn run(&self) -> Result<u8, Error> {
         let summary = read(&self.files)?;
         println!("{}", self.summary.show(&summary));
-        Ok(exit_code(&summary))
+        Ok(exit::of_summary(&summary))
     }
 }
 
 /// Reads and merges these files, and every summary.json in these folders.
 pub(super) fn read(paths: &[PathBuf]) -> Result<Summary, String> {
-    let mut files = Vec::new();
+    let mut found = Vec::new();
     for path in paths {
         if path.is_dir() {
-            let before = files.len();
-            below(path, &mut files)?;
-            if files.len() == before {
-                return Err(format!("{}: there is no summary.json in this folder", path.display()));
+            let before = found.len();
+            summaries_below(path, &mut found)?;
+            if found.len() == before {
+                return Err(files::error_at(path, "there is no summary.json in this folder"));
             }
         } else {
-            files.push(path.clone());
+            found.push(path.clone());
         }
     }
     let mut all = Summary::default();
-    for file in files {
-        let about = |error: String| format!("{}: {error}", file.display());
-        let text = fs::read_to_string(&file).map_err(|error| about(error.to_string()))?;
-        all.merge(&Summary::from_json(&text).map_err(about)?);
+    for file in found {
+        all.merge(&Summary::from_json(&files::read(&file)?).map_err(|error| files::error_at(&file, error))?);
     }
     Ok(all)
 }
 
-fn below(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), String> {
-    let about = |error: std::io::Error| format!("{}: {error}", folder.display());
-    let entries: Result<Vec<_>, _> = fs::read_dir(folder).map_err(about)?.collect();
-    let mut paths: Vec<PathBuf> = entries.map_err(about)?.into_iter().map(|entry| entry.path()).collect();
-    paths.sort();
-    for path in paths {
+fn summaries_below(folder: &Path, found: &mut Vec<PathBuf>) -> Result<(), String> {
+    for path in files::list(folder)? {
         if path.is_dir() {
-            below(&path, files)?;
-        } else if path.file_name().is_some_and(|name| name == "summary.json") {
-            files.push(path);
+            summaries_below(&path, found)?;
+        } else if path.ends_with("summary.json") {
+            found.push(path);
         }
     }
     Ok(())

@@ -1,7 +1,8 @@
-//! The simulator's command line: one file per command, and the exit codes that all of them share.
+//! The simulator's command line: one file per command.
 mod args;
 mod corpus;
 mod coverage;
+mod exit;
 mod explain;
 mod explore;
 mod merge;
@@ -15,22 +16,10 @@ mod shrink;
 mod subject;
 mod workload;
 
-use crate::report::Summary;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use detcd_runtime_sim::HAS_MADSIM;
+use exit::{CLOSED_PIPE, Error};
 use std::process::ExitCode;
-
-pub const CLEAN: u8 = 0;
-/// A rule was broken, or an expected fault never happened.
-pub const VIOLATION: u8 = 1;
-/// The linearizability of a history is undecided, or the command is wrong.
-pub const UNKNOWN: u8 = 2;
-/// The simulator itself is wrong, or a replay differs.
-pub const BROKEN: u8 = 3;
-/// A shell's exit code for SIGINT.
-pub const INTERRUPTED: u8 = 130;
-/// A shell's exit code for SIGPIPE.
-const CLOSED_PIPE: i32 = 141;
 
 /// Deterministic simulation of whole etcd clusters, with faults, from seeds.
 ///
@@ -91,26 +80,6 @@ enum Command {
     Workload,
 }
 
-/// Why a command failed, and the exit code for it.
-#[derive(Debug)]
-pub(crate) struct Error {
-    code: u8,
-    text: String,
-}
-
-impl Error {
-    fn broken(text: impl Into<String>) -> Error {
-        Error { code: BROKEN, text: text.into() }
-    }
-}
-
-/// Wrong usage.
-impl From<String> for Error {
-    fn from(text: String) -> Error {
-        Error { code: UNKNOWN, text }
-    }
-}
-
 pub fn main() -> ExitCode {
     // A member's panic is reported as a violation; std's message would clutter the output.
     detcd_runtime_sim::note_panics();
@@ -133,7 +102,8 @@ pub fn main() -> ExitCode {
     }))
 }
 
-/// The examples call `cargo etcdsim`, an alias that an installed etcdsim does not have, and run members on madsim.
+/// The definition of the command line. An installed etcdsim has neither cargo's aliases nor madsim, so its examples
+/// are rewritten.
 fn arguments() -> clap::Command {
     let installed = |command: clap::Command| {
         let Some(help) = command.get_after_long_help() else { return command };
@@ -154,90 +124,4 @@ fn exit_on_closed_pipe() {
         }
         usual(panic);
     }));
-}
-
-fn exit_code(summary: &Summary) -> u8 {
-    if summary.interrupted {
-        INTERRUPTED
-    } else if summary.broken + summary.differing > 0 {
-        BROKEN
-    } else if summary.failed > 0 {
-        VIOLATION
-    } else if summary.unknown > 0 {
-        UNKNOWN
-    } else {
-        CLEAN
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        report::{Failure, How},
-        run::{Options, Outcome, Verdict},
-    };
-    use detcd_runtime_sim::Digest;
-
-    fn outcome(verdict: Verdict, digest: u128) -> Outcome {
-        Outcome {
-            seed: 7,
-            members: 3,
-            verdict,
-            digest: Digest(digest),
-            events: 10,
-            event: 4,
-            simulated_ns: 1,
-            counts: [("crash", 2)].into(),
-            stats: Default::default(),
-            work: Default::default(),
-            expected: Default::default(),
-            acked: 1,
-            cpu_ns: 0,
-            failed_ns: None,
-            text: None,
-            recording: None,
-            branches: Default::default(),
-        }
-    }
-
-    #[test]
-    fn the_worst_finding_decides_the_exit_code() {
-        let fail = Verdict::Fail { checker: "log".into(), text: "m1 lost 3".into() };
-        let (unknown, broken) = (Verdict::Unknown("tangled".into()), Verdict::Broken("oops".into()));
-        let mut summary = Summary::default();
-        for (verdict, code) in [(Verdict::Clean, 0), (unknown, 2), (fail, 1), (broken, 3)] {
-            let outcome = outcome(verdict, 1);
-            summary.add(&outcome);
-            if let Some(failure) = Failure::of(&outcome, Options::default(), &How::default()) {
-                summary.add_failure(&failure);
-            }
-            assert_eq!(exit_code(&summary), code);
-        }
-        assert_eq!((summary.clean(), summary.failures.len()), (1, 3));
-        summary.interrupted = true;
-        assert_eq!(exit_code(&summary), INTERRUPTED);
-    }
-
-    #[test]
-    fn a_seed_that_differs_between_two_runs_is_reported_as_broken() {
-        let of_two =
-            |one: &Outcome, two: &Outcome| Failure::of_two(one, two, Options::default(), &How::default());
-        let one = outcome(Verdict::Clean, 1);
-        assert_eq!(of_two(&one, &one), None);
-        let mut others = vec![outcome(Verdict::Clean, 2), outcome(Verdict::Unknown(String::new()), 1)];
-        for counts in [vec![("crash", 3)], vec![("crash", 2), ("pause", 1)], vec![]] {
-            others.push(Outcome { counts: counts.into_iter().collect(), ..one.clone() });
-        }
-        others.push(Outcome { events: 11, ..one.clone() });
-        for other in others {
-            let failure = of_two(&one, &other).expect("it differs");
-            let line = failure.to_string();
-            assert!(line.starts_with("DIFFERS determinism seed=0x7 event=4 ("), "{line}");
-            let mut summary = Summary::default();
-            summary.add(&one);
-            summary.add_failure(&failure);
-            assert_eq!((summary.differing, exit_code(&summary)), (1, BROKEN));
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Threads that run seeds until none is left or the process is interrupted.
 use crate::{
-    report::Stored,
+    report::{SavedRun, Summary, difference},
     run::{self, Choices, Options, Outcome, Verdict},
 };
 use detcd_runtime_sim::transcript::Stir;
@@ -22,7 +22,7 @@ use std::{
 pub struct Task {
     pub seed: u64,
     pub options: Options,
-    pub run: Option<Box<Stored>>,
+    pub run: Option<Box<SavedRun>>,
 }
 
 impl Task {
@@ -47,11 +47,13 @@ pub struct Done {
 }
 
 pub struct Pool {
-    pub jobs: usize,
+    jobs: usize,
     pub keep_going: bool,
-    pub deadline: Option<Instant>,
+    /// No task begins after this time.
+    pub time_limit: Option<Duration>,
     /// Millionths of the seeds that are run twice.
     pub verify: u32,
+    began: Instant,
     interrupted: Arc<AtomicBool>,
 }
 
@@ -61,14 +63,28 @@ impl Pool {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             // Registered first: the second signal must not wait.
-            flag::register_conditional_shutdown(signal, i32::from(super::INTERRUPTED), interrupted.clone())
-                .and_then(|_| flag::register(signal, interrupted.clone()))
-                .map_err(|error| format!("no handler for signal {signal}: {error}"))?;
+            flag::register_conditional_shutdown(
+                signal,
+                i32::from(super::exit::INTERRUPTED),
+                interrupted.clone(),
+            )
+            .and_then(|_| flag::register(signal, interrupted.clone()))
+            .map_err(|error| format!("no handler for signal {signal}: {error}"))?;
         }
-        Ok(Pool { jobs: jobs.clamp(1, 1024), keep_going: false, deadline: None, verify: 0, interrupted })
+        let (jobs, began) = (jobs.clamp(1, 1024), Instant::now());
+        Ok(Pool { jobs, keep_going: false, time_limit: None, verify: 0, began, interrupted })
     }
 
-    pub fn is_interrupted(&self) -> bool {
+    /// Adds to a summary how long the pool ran, and how it ended.
+    pub fn finish(&self, summary: &mut Summary) {
+        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        summary.cpu_ns = cpu.tv_sec as u64 * 1_000_000_000 + cpu.tv_nsec as u64;
+        summary.wall_ns = self.began.elapsed().as_nanos() as u64;
+        summary.jobs = self.jobs as u64;
+        summary.interrupted = self.is_interrupted();
+    }
+
+    fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
@@ -91,7 +107,7 @@ impl Pool {
         let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
         let work = |done: mpsc::Sender<Done>| {
             while !stop.load(Ordering::Relaxed) && !self.is_interrupted() {
-                if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                if self.time_limit.is_some_and(|limit| self.began.elapsed() >= limit) {
                     return;
                 }
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -99,9 +115,7 @@ impl Pool {
                 let outcome = run(&task);
                 let again = is_chosen(task.seed, self.verify).then(|| task.run_plan());
                 let bad = matches!(outcome.verdict, Verdict::Fail { .. } | Verdict::Broken(_))
-                    || again
-                        .as_ref()
-                        .is_some_and(|again| crate::report::difference(&outcome, again).is_some());
+                    || again.as_ref().is_some_and(|again| difference(&outcome, again).is_some());
                 if bad && !self.keep_going {
                     stop.store(true, Ordering::Relaxed);
                 }
@@ -133,11 +147,6 @@ impl Pool {
 /// Whether a seed belongs to this share of all seeds. Equal in every process.
 fn is_chosen(seed: u64, millionths: u32) -> bool {
     Stir::of(&seed.to_le_bytes()) % 1_000_000 < u64::from(millionths)
-}
-
-pub fn cpu_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 #[cfg(test)]

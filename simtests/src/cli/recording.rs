@@ -1,5 +1,5 @@
 //! `etcdsim replay DIR`: plays the recordings of members again.
-use super::{BROKEN, CLEAN, Error, VIOLATION};
+use super::exit::{BROKEN, CLEAN, Error, VIOLATION};
 use crate::{
     check::verdict::Verdict,
     recordings::{self, Broken, End, Events, Folder, Incident, Replay, Stop, Summary, format_time},

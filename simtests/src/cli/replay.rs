@@ -1,12 +1,12 @@
 //! `etcdsim replay`: repeats one run.
 use super::{
-    BROKEN, CLEAN, Error, UNKNOWN, VIOLATION,
+    exit::{self, BROKEN, Error},
     recording::{self, Wish},
     subject::{Case, Subject, case},
 };
 use crate::{
     recordings::{self, Stop},
-    report::{Failure, How, Outputs},
+    report::{Failure, Outputs, RunFlags},
     run::{self, Choices, Options, Outcome, Verdict},
 };
 use clap::Args;
@@ -69,13 +69,13 @@ impl Replay {
         if self.at.is_some() {
             return Err("--at stops the recording of a member; a run has --until".to_owned().into());
         }
-        let Case { plan, options, how, saved, choices } = self.subject.case()?;
+        let Case { plan, options, flags, saved, choices } = self.subject.case()?;
         let options = Options { trace: self.trace, record: self.outputs.is_any(), ..options };
         println!("{plan}");
         let ran = run::run_plan_with(plan, options, choices);
         let outcome = ran.outcome;
         self.show(&outcome);
-        let mut failure = Failure::of(&outcome, options, &how);
+        let mut failure = Failure::of(&outcome, options, &flags);
         // The seed of a saved run may mean another one.
         if let (Some(failure), Some(saved)) =
             (&mut failure, saved.as_ref().filter(|saved| saved.run.is_some()))
@@ -96,22 +96,16 @@ impl Replay {
         println!("transcript {}", outcome.digest);
         let token = outcome.token(options);
         if let Some(mut recording) = outcome.recording {
-            recording.replay =
-                failure.map_or_else(|| format!("{} replay {token}", How::default().tool()), |f| f.replay);
+            recording.replay = failure
+                .map_or_else(|| format!("{} replay {token}", RunFlags::default().tool()), |f| f.replay);
             print!("{}", self.outputs.make(&recording, |other| self.other(other))?);
         }
-        Ok(match outcome.verdict {
-            _ if differs.is_some() => BROKEN,
-            Verdict::Clean => CLEAN,
-            Verdict::Fail { .. } => VIOLATION,
-            Verdict::Unknown(_) => UNKNOWN,
-            Verdict::Broken(_) => BROKEN,
-        })
+        Ok(if differs.is_some() { BROKEN } else { exit::of_verdict(&outcome.verdict) })
     }
 
     /// Runs another seed without seeded bugs, to compare with. None if `other` is a file.
     fn other(&self, other: &str) -> Option<crate::run::recording::Recording> {
-        let case = case(other, self.subject.profile, self.subject.sim, How::default()).ok()?;
+        let case = case(other, self.subject.profile, self.subject.sim, RunFlags::default()).ok()?;
         let options = Options { bugs: SeededBugs::NONE, record: true, ..case.options };
         Some(*run::run_plan_with(case.plan, options, Choices::Draw).outcome.recording?)
     }

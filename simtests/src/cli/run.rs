@@ -1,22 +1,24 @@
 //! `etcdsim run`: many seeds.
 use super::{
-    Error,
-    args::{self, Form, HowArgs, Seeds, Shard},
-    exit_code,
+    args::{self, Form, Seeds, Shard},
+    exit::{self, Error},
     explore::SharedSearch,
-    pool::{Done, Pool, Task, cpu_time},
+    pool::{Done, Pool, Task},
 };
 use crate::{
-    plan::{Plan, profile::Profile, token::Engine},
-    report::{Failure, How, Mode, Progress, Summary},
+    plan::{
+        Plan,
+        profile::Profile,
+        token::{Engine, parse_seed},
+    },
+    report::{Failure, Mode, Progress, RunFlags, Summary, files},
     run::{self, Choices, Options},
     search::shrink,
 };
-use clap::{Args, ValueEnum};
+use clap::Args;
 use std::{
-    fs,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// The default number of seeds.
@@ -32,7 +34,7 @@ pub struct Run {
     #[arg(long, value_name = "N|A..B", value_parser = args::seeds)]
     seeds: Option<Seeds>,
     /// Only this seed; with --time or --until-failure, from this seed on. Decimal, 0x hexadecimal, or a commit's hash
-    #[arg(long, value_name = "SEED", conflicts_with = "seeds", value_parser = args::seed)]
+    #[arg(long, value_name = "SEED", conflicts_with = "seeds", value_parser = parse_seed)]
     seed: Option<u64>,
     /// Run until a seed fails
     #[arg(long, conflicts_with_all = ["seeds", "keep_going"])]
@@ -51,7 +53,7 @@ pub struct Run {
     #[arg(long)]
     keep_going: bool,
     /// The kind of runs: swarm, quick, disk, watch, lease, auth, members, space, restore, values
-    #[arg(long, default_value = "swarm", value_parser = args::profile)]
+    #[arg(long, default_value = "swarm", value_parser = str::parse::<Profile>)]
     profile: Profile,
     /// Which simulation to use
     #[arg(long, value_enum, default_value = "member")]
@@ -72,9 +74,9 @@ pub struct Run {
     #[arg(long, value_name = "TIME", requires = "out", value_parser = args::duration)]
     shrink: Option<Duration>,
     #[arg(long, value_enum, default_value = "auto")]
-    progress: Show,
+    progress: Mode,
     #[command(flatten)]
-    how: HowArgs,
+    flags: RunFlags,
 }
 
 const EXAMPLES: &str = "\
@@ -106,20 +108,11 @@ the parts that differ between seeds. At most 100 files are kept for one fingerpr
 Exit codes: 0 clean, 1 a rule was broken, 2 undecided or wrong usage, 3 the simulator itself is wrong, \
 130 interrupted (the summary is still written).";
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Show {
-    /// A bar on a terminal, lines elsewhere
-    Auto,
-    /// A line every few seconds
-    Plain,
-    None,
-}
-
 impl Run {
     pub(super) fn run(&self) -> Result<u8, Error> {
-        let how = self.how.how();
-        let options = args::options(&how, self.profile, self.sim)?;
-        let seeds = self.which();
+        let flags = &self.flags;
+        let options = flags.options(self.profile, self.sim)?;
+        let seeds = self.seeds();
         let shard = self.shard.unwrap_or(Shard { index: 0, of: 1 });
         let ours = seeds.count.saturating_sub(shard.index).div_ceil(shard.of);
         let total = (seeds.count < u64::MAX).then_some(ours);
@@ -128,18 +121,17 @@ impl Run {
         let mut pool = Pool::new(jobs)?;
         pool.keep_going = self.keep_going;
         pool.verify = self.verify;
-        let began = Instant::now();
-        pool.deadline = self.time.map(|time| began + time);
+        pool.time_limit = self.time;
         let mut reporter = Reporter {
             summary: Summary::default(),
-            progress: Progress::new(self.mode(), total, self.time),
-            how: how.clone(),
+            progress: Progress::new(self.progress, total, self.time),
+            flags: flags.clone(),
             form: self.summary,
             out: self.out.as_deref().map(Out::new).transpose()?,
             shrink: self.shrink,
         };
-        reporter.summary.jobs = pool.jobs as u64;
-        reporter.summary.runs.insert(args::label(&how, self.profile, self.sim));
+
+        reporter.summary.runs.insert(flags.label(self.profile, self.sim));
 
         let task = |number: u64| {
             let index = number.checked_mul(shard.of)?.checked_add(shard.index)?;
@@ -158,49 +150,34 @@ impl Run {
         }
         reporter.progress.clear();
         let mut summary = reporter.summary;
-        summary.wall_ns = nanos(began.elapsed());
-        summary.cpu_ns = nanos(cpu_time());
-        summary.interrupted = pool.is_interrupted();
+        pool.finish(&mut summary);
         if let Some(out) = &reporter.out {
             out.write("summary.json", &summary.to_json())?;
             out.write("junit.xml", &summary.to_junit())?;
         }
         println!("{}", self.summary.show(&summary));
-        if let (Some(bug), Form::Text) = (&how.bug, self.summary) {
+        if let (Some(bug), Form::Text) = (&flags.bug, self.summary) {
             let verdict = if summary.failed > 0 { "found" } else { "NOT found" };
             println!("seeded bug {bug}: {verdict} within {} seeds", summary.seeds);
         }
-        Ok(exit_code(&summary))
+        Ok(exit::of_summary(&summary))
     }
 
-    fn which(&self) -> Seeds {
+    fn seeds(&self) -> Seeds {
         let endless = self.until_failure || self.time.is_some();
-        let count = if endless { u64::MAX } else { SEEDS };
         match (self.seeds, self.seed) {
             (Some(seeds), _) => seeds,
             (None, Some(first)) => Seeds { first, count: if endless { u64::MAX } else { 1 } },
-            (None, None) => Seeds { first: 0, count },
+            (None, None) => Seeds { first: 0, count: if endless { u64::MAX } else { SEEDS } },
         }
     }
-
-    fn mode(&self) -> Mode {
-        match self.progress {
-            Show::Auto => Mode::auto(),
-            Show::Plain => Mode::Plain,
-            Show::None => Mode::None,
-        }
-    }
-}
-
-pub(super) fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Reports results while seeds run.
 struct Reporter {
     summary: Summary,
     progress: Progress,
-    how: How,
+    flags: RunFlags,
     form: Form,
     out: Option<Out>,
     shrink: Option<Duration>,
@@ -210,18 +187,14 @@ impl Reporter {
     fn report(&mut self, done: &Done) -> Result<(), String> {
         let Done { options, outcome, again, .. } = done;
         self.summary.add(outcome);
-        let mut failures: Vec<Failure> = Failure::of(outcome, *options, &self.how).into_iter().collect();
+        let mut failures: Vec<Failure> = Failure::of(outcome, *options, &self.flags).into_iter().collect();
         if let Some(again) = again {
             self.summary.verified += 1;
-            failures.extend(Failure::of_two(outcome, again, *options, &self.how));
+            failures.extend(Failure::of_two(outcome, again, *options, &self.flags));
         }
         for mut failure in failures {
             self.progress.clear();
-            // Only the summary goes to standard output if a tool reads it.
-            match self.form {
-                Form::Text => println!("{failure}"),
-                Form::Json | Form::Junit => eprintln!("{failure}"),
-            }
+            self.form.print_failure(&failure);
             let of_its_kind = self.summary.add_failure(&failure);
             if let Some(out) = self.out.as_ref().filter(|_| of_its_kind <= FILES_PER_FINGERPRINT) {
                 // Run again to record its choices, which costs too much for clean seeds.
@@ -230,7 +203,7 @@ impl Reporter {
                 failure = failure.with_run(&plan, &ran);
                 out.keep(&failure)?;
                 if let Some(budget) = self.shrink.filter(|_| of_its_kind == 1) {
-                    out.keep_small(&plan, *options, &self.how, budget)?;
+                    out.keep_small(&plan, *options, &self.flags, budget)?;
                 }
             }
         }
@@ -246,20 +219,24 @@ struct Out(PathBuf);
 
 impl Out {
     fn new(folder: &Path) -> Result<Out, String> {
-        fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        files::create_folder(folder)?;
         Ok(Out(folder.to_path_buf()))
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), String> {
-        let path = self.0.join(name);
-        fs::write(&path, format!("{}\n", text.trim_end()))
-            .map_err(|error| format!("{}: {error}", path.display()))
+        files::write(&self.0.join(name), format!("{}\n", text.trim_end()))
     }
 
     /// Shrinks and saves a failure.
-    fn keep_small(&self, plan: &Plan, options: Options, how: &How, budget: Duration) -> Result<(), String> {
+    fn keep_small(
+        &self,
+        plan: &Plan,
+        options: Options,
+        flags: &RunFlags,
+        budget: Duration,
+    ) -> Result<(), String> {
         let Some(shrunk) = shrink::shrink(plan, options, budget, |_, _| {}) else { return Ok(()) };
-        let Some(small) = Failure::of(&shrunk.ran.outcome, options, how) else { return Ok(()) };
+        let Some(small) = Failure::of(&shrunk.ran.outcome, options, flags) else { return Ok(()) };
         let small = small.with_run(&shrunk.plan, &shrunk.ran);
         let text =
             serde_json::to_string_pretty(&small).map_err(|error| format!("{}: {error}", small.token))?;
@@ -267,8 +244,7 @@ impl Out {
     }
 
     fn keep(&self, failure: &Failure) -> Result<(), String> {
-        let folder = self.0.join("failures");
-        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        files::create_folder(&self.0.join("failures"))?;
         let text = serde_json::to_string(failure).map_err(|error| format!("{}: {error}", failure.token))?;
         self.write(&format!("failures/{}-{}.json", failure.token, failure.fingerprint), &text)
     }

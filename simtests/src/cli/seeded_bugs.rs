@@ -1,10 +1,11 @@
 //! `etcdsim bugs`: measures how soon the simulator finds each seeded bug.
 use super::{
-    Error,
-    args::{self, Shard, seeded},
+    args::{self, Shard},
+    exit::{CLEAN, Error, VIOLATION},
 };
 use crate::{
     plan::token::Engine,
+    report::{files, seeded},
     run::Options,
     search::seeded_bugs::{
         hunt::{Effort, Finds, hunt, profile},
@@ -14,7 +15,6 @@ use crate::{
 use clap::Args;
 use detcd_core::{SeededBug, SeededBugs};
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -94,8 +94,7 @@ impl Bugs {
 }
 
 fn read(file: &Path) -> Result<Figures, String> {
-    let json = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    serde_json::from_str(&json).map_err(|error| format!("{}: {error}", file.display()))
+    serde_json::from_str(&files::read(file)?).map_err(|error| files::error_at(file, error))
 }
 
 fn effort(args: &Bugs, seeds_max: u64, shrink: Option<Duration>) -> Effort {
@@ -155,12 +154,12 @@ fn show(args: &Bugs) -> Result<u8, String> {
     let figures = Figures { commands, seeds_max, finds, aimed, unaimed, random, explored }.after(earlier);
     let text = page(&figures, args.sim.name());
     match &args.out {
-        Some(path) => fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))?,
+        Some(path) => files::write(path, text)?,
         None => print!("{text}"),
     }
     if let Some(path) = &args.numbers {
         let json = serde_json::to_string_pretty(&figures).map_err(|error| error.to_string())?;
-        fs::write(path, json + "\n").map_err(|error| format!("{}: {error}", path.display()))?;
+        files::write(path, json + "\n")?;
     }
     let missed: Vec<&str> = figures
         .finds
@@ -169,10 +168,10 @@ fn show(args: &Bugs) -> Result<u8, String> {
         .map(|(name, _)| name.as_str())
         .collect();
     if missed.is_empty() {
-        return Ok(0);
+        return Ok(CLEAN);
     }
     println!("not always found: {}", missed.join(", "));
-    Ok(1)
+    Ok(VIOLATION)
 }
 
 fn check(args: &Bugs, before: &Finds) -> Result<u8, String> {
@@ -204,7 +203,7 @@ fn check(args: &Bugs, before: &Finds) -> Result<u8, String> {
     for line in &worse {
         println!("WORSE {line}");
     }
-    Ok(u8::from(!worse.is_empty()))
+    Ok(if worse.is_empty() { CLEAN } else { VIOLATION })
 }
 
 /// The command of this hunt.

@@ -1,12 +1,15 @@
 //! `etcdsim shrink`: makes a failure small.
-use super::{BROKEN, CLEAN, Error, UNKNOWN, args, subject::Subject};
+use super::{
+    args,
+    exit::{BROKEN, CLEAN, Error, UNKNOWN},
+    subject::Subject,
+};
 use crate::{
-    report::Failure,
+    report::{Failure, files},
     search::shrink::{self, faults, in_one_line},
 };
 use clap::Args;
 use std::{
-    fs,
     io::{IsTerminal, stderr},
     path::PathBuf,
     time::Duration,
@@ -51,13 +54,13 @@ impl Shrink {
             faults(&case.plan),
             shrunk.tried
         );
-        let failure = Failure::of(&shrunk.ran.outcome, case.options, &case.how)
+        let failure = Failure::of(&shrunk.ran.outcome, case.options, &case.flags)
             .ok_or_else(|| Error::broken("the small failure did not fail when its choices were recorded"))?
             .with_run(&shrunk.plan, &shrunk.ran);
         let path = self.out.clone().unwrap_or_else(|| self.subject.beside());
         let failure = failure.replayed_from(&path);
         let json = serde_json::to_string(&failure).map_err(|error| error.to_string())?;
-        fs::write(&path, json).map_err(|error| format!("{}: {error}", path.display()))?;
+        files::write(&path, json)?;
         println!("{failure}");
         if shrunk.is_stable {
             return Ok(CLEAN);

@@ -1,6 +1,6 @@
 //! `etcdsim workload`: a fixed number of requests of each kind to one member without faults, for tools that count
 //! instructions. `cargo xtask bench --instructions` runs it.
-use super::{CLEAN, Error};
+use super::exit::{CLEAN, Error};
 use bytes::Bytes;
 use detcd_core::{ClientError, ClusterId, Config, Member, MemberId};
 use detcd_driver::{Node, start};

@@ -1,10 +1,13 @@
 //! A failed run: the line that is printed, and the file that is saved.
-use super::fingerprint::{fingerprint, shape};
+use super::{
+    fingerprint::{fingerprint, shape},
+    flags::RunFlags,
+};
 use crate::{
     plan::{Plan, token::Token},
     run::{self, Options, Outcome, RecordedRun, Verdict},
 };
-use detcd_runtime_sim::{HAS_MADSIM, RecordedChoices};
+use detcd_runtime_sim::RecordedChoices;
 use serde::{Deserialize, Serialize};
 use std::{fmt, path::Path};
 
@@ -33,64 +36,6 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Options of a run that its token does not contain.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct How {
-    #[serde(rename = "plant", skip_serializing_if = "Option::is_none")]
-    pub bug: Option<String>,
-    #[serde(skip_serializing_if = "is_false")]
-    pub consequences_only: bool,
-    #[serde(skip_serializing_if = "is_false")]
-    pub no_aim: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub canary: Option<u64>,
-    #[serde(skip_serializing_if = "is_false")]
-    pub spec: bool,
-    #[serde(skip_serializing_if = "is_false")]
-    pub spec_only: bool,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
-fn is_false(value: &bool) -> bool {
-    !value
-}
-
-impl How {
-    /// The program that repeats the run: an alias of cargo in a checkout, where madsim is.
-    pub fn tool(&self) -> &'static str {
-        match (HAS_MADSIM, &self.bug) {
-            (false, _) => "etcdsim",
-            (true, None) => "cargo etcdsim",
-            (true, Some(_)) => "cargo etcdsim-bugs",
-        }
-    }
-
-    /// The options as command-line arguments.
-    fn arguments(&self) -> String {
-        let mut arguments = String::new();
-        if let Some(bug) = &self.bug {
-            arguments.push_str(&format!(" --seeded-bug {bug}"));
-        }
-        if self.consequences_only {
-            arguments.push_str(" --consequences-only");
-        }
-        if self.no_aim {
-            arguments.push_str(" --no-aim");
-        }
-        if let Some(event) = self.canary {
-            arguments.push_str(&format!(" --canary {event}"));
-        }
-        if self.spec {
-            arguments.push_str(" --spec");
-        }
-        if self.spec_only {
-            arguments.push_str(" --spec-only");
-        }
-        arguments
-    }
-}
-
 /// The saved form. Unknown fields are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
@@ -106,7 +51,7 @@ pub struct Failure {
     /// The text without the parts that differ between seeds.
     pub shape: String,
     #[serde(flatten)]
-    pub how: How,
+    pub flags: RunFlags,
     /// The command that shows it again.
     pub replay: String,
     /// The plan as text.
@@ -114,7 +59,7 @@ pub struct Failure {
     pub plan: String,
     /// The run as data, which can be replayed after the meaning of the seed has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub run: Option<Box<Stored>>,
+    pub run: Option<Box<SavedRun>>,
 }
 
 /// Maximum number of saved choices, about ten megabytes.
@@ -122,42 +67,46 @@ const CHOICES_MAX: usize = 1_000_000;
 
 /// The plan and choices of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct SavedRun {
     pub plan: Plan,
     #[serde(rename = "tape")]
     pub choices: RecordedChoices,
 }
 
-impl Stored {
+impl SavedRun {
     /// The run of a token with branches. None if its seed is enough.
-    pub fn branched(token: Token, options: Options) -> Option<Box<Stored>> {
+    pub fn branched(token: Token, options: Options) -> Option<Box<SavedRun>> {
         let plan = || run::plan(token.seed, options).branched(token.branches);
         let is_branched = !token.branches.is_empty();
-        is_branched.then(|| Box::new(Stored { plan: plan(), choices: RecordedChoices::default() }))
+        is_branched.then(|| Box::new(SavedRun { plan: plan(), choices: RecordedChoices::default() }))
     }
 }
 
 impl Failure {
-    pub fn of(outcome: &Outcome, options: Options, how: &How) -> Option<Failure> {
+    pub fn parse(json: &str) -> Result<Failure, String> {
+        serde_json::from_str(json).map_err(|error| format!("no saved failure: {error}"))
+    }
+
+    pub fn of(outcome: &Outcome, options: Options, flags: &RunFlags) -> Option<Failure> {
         let (kind, checker, text) = match &outcome.verdict {
             Verdict::Clean => return None,
             Verdict::Fail { checker, text } => (Kind::Fail, checker.as_str(), text.as_str()),
             Verdict::Unknown(text) => (Kind::Unknown, "linearizability", text.as_str()),
             Verdict::Broken(text) => (Kind::Broken, "simulator", text.as_str()),
         };
-        Some(Failure::new(outcome, options, how, (kind, checker, text.to_string())))
+        Some(Failure::new(outcome, options, flags, (kind, checker, text.to_string())))
     }
 
     /// Compares two runs of one seed.
-    pub fn of_two(one: &Outcome, two: &Outcome, options: Options, how: &How) -> Option<Failure> {
+    pub fn of_two(one: &Outcome, two: &Outcome, options: Options, flags: &RunFlags) -> Option<Failure> {
         let text = difference(one, two)?;
-        Some(Failure::new(one, options, how, (Kind::Differs, "determinism", text)))
+        Some(Failure::new(one, options, flags, (Kind::Differs, "determinism", text)))
     }
 
     fn new(
         outcome: &Outcome,
         options: Options,
-        how: &How,
+        flags: &RunFlags,
         (kind, checker, text): (Kind, &str, String),
     ) -> Failure {
         let token = outcome.token(options).to_string();
@@ -169,8 +118,8 @@ impl Failure {
             digest: outcome.digest.to_string(),
             fingerprint: fingerprint(checker, &shape),
             shape,
-            how: how.clone(),
-            replay: format!("{} replay {token}{}", how.tool(), how.arguments()),
+            flags: flags.clone(),
+            replay: format!("{} replay {token}{}", flags.tool(), flags.arguments()),
             plan: String::new(),
             run: None,
             token,
@@ -182,14 +131,14 @@ impl Failure {
         let run = ran.choices.clone().map(|choices| {
             // Without recorded choices, the replay draws them from the plan's seed.
             let choices = if choices.len() > CHOICES_MAX { RecordedChoices::default() } else { choices };
-            Box::new(Stored { plan: plan.clone(), choices })
+            Box::new(SavedRun { plan: plan.clone(), choices })
         });
         Failure { plan: plan.to_string(), run, ..self }
     }
 
     /// Sets the command that replays the file in which it is saved.
     pub fn replayed_from(self, file: &Path) -> Failure {
-        Failure { replay: format!("{} replay {}", self.how.tool(), file.display()), ..self }
+        Failure { replay: format!("{} replay {}", self.flags.tool(), file.display()), ..self }
     }
 
     pub fn seed(&self) -> u64 {

@@ -1,5 +1,6 @@
 //! The summary in JUnit's XML format: one test case for all seeds, and one for each kind of failure.
 use super::{failure::Kind, summary::Summary};
+use detcd_jepsen_like::report::escaped;
 use std::fmt::Write as _;
 
 impl Summary {
@@ -60,17 +61,7 @@ impl Summary {
 
 /// Escapes attributes and text. Characters that XML cannot hold are replaced.
 fn escape(text: &str) -> String {
-    let mut out = String::new();
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\n' | '\t' => out.push(c),
-            c if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => out.push('\u{fffd}'),
-            c => out.push(c),
-        }
-    }
-    out
+    let is_forbidden =
+        |c: char| (c.is_control() && !matches!(c, '\n' | '\t')) || matches!(c, '\u{fffe}' | '\u{ffff}');
+    escaped(text).replace(is_forbidden, "\u{fffd}")
 }

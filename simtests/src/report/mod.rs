@@ -1,10 +1,12 @@
-//! Reports. Of many runs: progress, one line per failure, and a summary. Of one run: a page, exports, an explanation
-//! or a comparison, made from its [`Recording`](crate::run::recording::Recording).
+//! Reports. Of many runs: progress, one line per failure, and a summary. Of one recorded run: a page, exports, a
+//! comparison or an explanation.
 pub mod diff;
 pub(crate) mod explain;
 pub mod export;
 mod failure;
+pub(crate) mod files;
 mod fingerprint;
+mod flags;
 mod junit;
 mod never;
 mod outputs;
@@ -13,9 +15,9 @@ mod progress;
 mod summary;
 mod text;
 
-pub use failure::{Failure, How, Kind, Stored, difference};
-pub use fingerprint::{fingerprint, shape};
-pub use never::{FAULTS, RARE, SEEN, never};
+pub use failure::{Failure, SavedRun, difference};
+pub use flags::{RunFlags, seeded};
+pub use never::{FAULTS, SEEN, never};
 pub use outputs::Outputs;
-pub use progress::{Mode, Progress, Status};
-pub use summary::{Count, Group, Summary, is_fault};
+pub use progress::{Mode, Progress};
+pub use summary::{Summary, is_fault};

@@ -1,5 +1,5 @@
 //! Counters that many seeds must reach. A fault that never happens tests nothing.
-use std::{borrow::Borrow, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 /// Faults, expected in every thousand seeds.
 pub const FAULTS: [&str; 110] = [
@@ -251,28 +251,7 @@ pub const SEEN: [&str; 132] = [
     "seen: vote refused",
 ];
 
-/// Expected in every ten thousand seeds.
-pub const RARE: [&str; 17] = [
-    "rare: a log ends before what was committed",
-    "seen: a forwarded proposal is dropped",
-    "seen: a leader steps down with a stuck disk",
-    "seen: a member boots again and has no log yet",
-    "seen: a member ends though nobody took its lead",
-    "seen: a member gives up a read",
-    "seen: a member gives up a write",
-    "seen: a member has asked for a read index again and again",
-    "seen: a proposal is dropped",
-    "seen: a read of the future is refused",
-    "seen: a request outlives its leader and times out",
-    "seen: a transfer of the lead is given up",
-    "seen: acknowledgement of an earlier term arrives",
-    "seen: another message of an earlier term arrives",
-    "seen: heartbeat answer of an earlier term arrives",
-    "seen: log cut back by many entries",
-    "seen: vote of an earlier term arrives",
-];
-
 /// The counters that a thousand seeds should have reached and did not.
-pub fn never<K: Borrow<str> + Ord, N>(counts: &BTreeMap<K, N>) -> impl Iterator<Item = &'static str> {
-    FAULTS.into_iter().chain(SEEN).filter(|what| !counts.contains_key(what))
+pub fn never<N>(counts: &BTreeMap<String, N>) -> impl Iterator<Item = &'static str> {
+    FAULTS.into_iter().chain(SEEN).filter(|what| !counts.contains_key(*what))
 }

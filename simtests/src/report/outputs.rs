@@ -2,14 +2,12 @@
 use super::{
     diff::{self, diverge},
     export::{self, Format},
+    files,
     page::page,
 };
 use crate::run::recording::Recording;
 use clap::Args;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct Outputs {
@@ -33,40 +31,34 @@ impl Outputs {
         self.html.is_some() || self.diff.is_some() || self.export.is_some()
     }
 
-    /// Makes all outputs and returns the text to print. `run_plan` runs another seed.
+    /// Makes all outputs and returns the text to print. `run_other` runs the argument of `--diff`, if that
+    /// names a run.
     pub fn make(
         &self,
         recording: &Recording,
-        run_plan: impl FnOnce(&str) -> Option<Recording>,
+        run_other: impl FnOnce(&str) -> Option<Recording>,
     ) -> Result<String, String> {
-        let mut said = String::new();
+        let mut printed = String::new();
         if let Some(path) = &self.html {
-            write(path, &page(recording))?;
-            said += &format!("page {}\n", path.display());
+            files::write(path, page(recording))?;
+            printed += &format!("page {}\n", path.display());
         }
         if let (Some(format), Some(out)) = (self.export, &self.out) {
             let remark = export::write(recording, format, out)?;
-            said += &format!("export {}\n", out.display());
-            said += &remark.map_or_else(String::new, |remark| remark + "\n");
+            printed += &format!("export {}\n", out.display());
+            printed += &remark.map_or_else(String::new, |remark| remark + "\n");
         }
         if let Some(other) = &self.diff {
-            let right = match run_plan(other) {
+            let right = match run_other(other) {
                 Some(other) => diff::lines(&other),
-                None => diff::lines_of_file(&read(other)?).map_err(|why| format!("{other}: {why}"))?,
+                None => diff::lines_of_file(&files::read(Path::new(other))?)
+                    .map_err(|why| format!("{other}: {why}"))?,
             };
-            said += &match diverge(&diff::lines(recording), &right) {
+            printed += &match diverge(&diff::lines(recording), &right) {
                 Some(divergence) => divergence.to_string(),
                 None => format!("{} events, all the same\n", right.len()),
             };
         }
-        Ok(said)
+        Ok(printed)
     }
-}
-
-fn read(path: &str) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
-}
-
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -1,29 +1,27 @@
 //! Progress on standard error while many seeds run.
+use clap::ValueEnum;
 use std::{
     fmt,
-    io::{IsTerminal, Write, stderr},
+    io::{IsTerminal, stderr},
     time::{Duration, Instant},
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, ValueEnum)]
 pub enum Mode {
-    /// A progress bar.
-    Bar,
-    /// A line every few seconds.
+    /// A bar on a terminal, lines elsewhere
+    Auto,
+    /// A line every few seconds
     Plain,
     None,
 }
 
-impl Mode {
-    /// A bar on a terminal, else lines.
-    pub fn auto() -> Mode {
-        if stderr().is_terminal() { Mode::Bar } else { Mode::Plain }
-    }
-}
+/// The number of characters in the progress bar.
+const WIDTH: usize = 30;
 
 pub struct Progress {
     mode: Mode,
-    /// None if there is no limit.
+    has_bar: bool,
+    /// The number of seeds; None if there is no limit.
     total: Option<u64>,
     budget: Option<Duration>,
     began: Instant,
@@ -31,13 +29,13 @@ pub struct Progress {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Status {
-    pub done: u64,
-    pub total: Option<u64>,
-    pub spent: Duration,
-    pub budget: Option<Duration>,
-    pub faults: u64,
-    pub failed: u64,
+struct Status {
+    done: u64,
+    total: Option<u64>,
+    spent: Duration,
+    budget: Option<Duration>,
+    faults: u64,
+    failed: u64,
 }
 
 impl Status {
@@ -45,7 +43,7 @@ impl Status {
     fn part(&self) -> Option<f64> {
         let seeds = self.total.map(|total| self.done as f64 / total.max(1) as f64);
         let time = self.budget.map(|budget| self.spent.as_secs_f64() / budget.as_secs_f64().max(0.001));
-        // The first limit ends the run.
+        // The limit that is reached first ends the run.
         let part = seeds.into_iter().chain(time).reduce(f64::max)?;
         Some(part.clamp(0.0, 1.0))
     }
@@ -79,15 +77,16 @@ impl fmt::Display for Status {
 
 impl Progress {
     pub fn new(mode: Mode, total: Option<u64>, budget: Option<Duration>) -> Progress {
-        Progress { mode, total, budget, began: Instant::now(), shown: None }
+        let has_bar = matches!(mode, Mode::Auto) && stderr().is_terminal();
+        Progress { mode, has_bar, total, budget, began: Instant::now(), shown: None }
     }
 
     /// Shows the progress, but not too often.
     pub fn show(&mut self, done: u64, faults: impl FnOnce() -> u64, failed: u64) {
         let pause = match self.mode {
-            Mode::Bar => Duration::from_millis(100),
-            Mode::Plain => Duration::from_secs(5),
             Mode::None => return,
+            _ if self.has_bar => Duration::from_millis(100),
+            _ => Duration::from_secs(5),
         };
         let now = Instant::now();
         if self.shown.is_some_and(|shown| now - shown < pause) {
@@ -96,28 +95,19 @@ impl Progress {
         self.shown = Some(now);
         let (total, budget, spent) = (self.total, self.budget, now - self.began);
         let status = Status { done, total, spent, budget, faults: faults(), failed };
-        match (self.mode, status.part()) {
-            (Mode::Bar, Some(part)) => {
-                let width = 30;
-                let full = (part * f64::from(width)) as usize;
-                let bar = format!("{}{}", "=".repeat(full), " ".repeat(width as usize - full));
-                eprint!("\r[{bar}] {status}\x1b[K");
-                // An error here must not stop the run.
-                stderr().flush().ok();
+        match status.part() {
+            _ if !self.has_bar => eprintln!("{status}"),
+            Some(part) => {
+                eprint!("\r[{:<WIDTH$}] {status}\x1b[K", "=".repeat((part * WIDTH as f64) as usize))
             }
-            (Mode::Bar, None) => {
-                eprint!("\r{status}\x1b[K");
-                stderr().flush().ok();
-            }
-            _ => eprintln!("{status}"),
+            None => eprint!("\r{status}\x1b[K"),
         }
     }
 
     /// Clears the bar before a line is printed.
     pub fn clear(&mut self) {
-        if self.mode == Mode::Bar && self.shown.is_some() {
+        if self.has_bar && self.shown.is_some() {
             eprint!("\r\x1b[K");
-            stderr().flush().ok();
         }
         self.shown = None;
     }

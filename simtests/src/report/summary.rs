@@ -8,6 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The version of the file format, raised when old readers would misread new files.
 const FORMAT: u32 = 1;
 
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Format(u32);
+
+impl Default for Format {
+    fn default() -> Format {
+        Format(FORMAT)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     pub times: u64,
@@ -35,9 +45,9 @@ pub struct Group {
     pub first: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    pub format: u32,
+    format: Format,
     /// Profile, engine, version and seeded bug of the runs.
     pub runs: BTreeSet<String>,
     pub seeds: u64,
@@ -73,35 +83,6 @@ pub struct Summary {
     pub paces: BTreeMap<usize, Pace>,
 }
 
-impl Default for Summary {
-    fn default() -> Summary {
-        Summary {
-            format: FORMAT,
-            runs: BTreeSet::new(),
-            seeds: 0,
-            failed: 0,
-            unknown: 0,
-            broken: 0,
-            verified: 0,
-            differing: 0,
-            vacuous: 0,
-            interrupted: false,
-            digest: Digest::default(),
-            simulated_ns: 0,
-            events: 0,
-            acked: 0,
-            checked: 0,
-            unknown_fate: 0,
-            counts: BTreeMap::new(),
-            failures: BTreeMap::new(),
-            wall_ns: 0,
-            cpu_ns: 0,
-            jobs: 0,
-            paces: BTreeMap::new(),
-        }
-    }
-}
-
 impl Pace {
     fn add(&mut self, other: Pace) {
         self.seeds += other.seeds;
@@ -123,15 +104,9 @@ impl Summary {
         self.unknown_fate += outcome.stats.unknown_fate;
         self.vacuous += u64::from(outcome.is_vacuous());
         for (&what, &times) in &outcome.counts {
-            match self.counts.get_mut(what) {
-                Some(count) => {
-                    count.times += times;
-                    count.seeds += 1;
-                }
-                None => {
-                    self.counts.insert(what.to_string(), Count { times, seeds: 1 });
-                }
-            }
+            let count = self.counts.entry(what.to_owned()).or_default();
+            count.times += times;
+            count.seeds += 1;
         }
         match &outcome.verdict {
             Verdict::Clean => {}
@@ -204,10 +179,10 @@ impl Summary {
     /// Errors: invalid JSON, or another format.
     pub fn from_json(text: &str) -> Result<Summary, String> {
         let summary: Summary = serde_json::from_str(text).map_err(|error| format!("no summary: {error}"))?;
-        if summary.format == FORMAT {
+        if summary.format.0 == FORMAT {
             Ok(summary)
         } else {
-            Err(format!("a summary of format {}, and this etcdsim reads format {FORMAT}", summary.format))
+            Err(format!("a summary of format {}, and this etcdsim reads format {FORMAT}", summary.format.0))
         }
     }
 

@@ -1,6 +1,6 @@
 //! The summary as text.
 use super::{
-    never,
+    never::never,
     summary::{Summary, is_fault},
 };
 use std::fmt;

@@ -5,12 +5,9 @@
 //! seeds change their meaning. Tokens do not.
 use crate::{
     plan::token::Token,
-    report::{Failure, How, Stored},
+    report::{Failure, RunFlags, SavedRun, files},
 };
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 /// One run of a corpus.
 #[derive(Clone, Debug)]
@@ -19,8 +16,8 @@ pub struct Entry {
     pub line: usize,
     pub text: String,
     pub token: Token,
-    pub how: How,
-    pub run: Option<Box<Stored>>,
+    pub flags: RunFlags,
+    pub run: Option<Box<SavedRun>>,
 }
 
 impl Entry {
@@ -39,34 +36,28 @@ impl Entry {
 /// Errors: an unreadable folder or file, an invalid line, or a file without a description.
 pub fn read(folder: &Path) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
-    for file in files(folder)? {
-        let text = read_text(&file)?;
+    for file in lists(folder)? {
+        let text = files::read(&file)?;
         if !text.starts_with('#') {
-            return Err(format!("{}: the description is missing", file.display()));
+            return Err(files::error_at(&file, "the description is missing"));
         }
         for (number, line) in text.lines().enumerate() {
             if let Some(text) = run_of(line) {
                 let about = |error| format!("{}:{}: {error}", file.display(), number + 1);
-                let (token, how, run) = parse(text, folder).map_err(about)?;
+                let (token, flags, run) = parse(text, folder).map_err(about)?;
                 let (file, line, text) = (file.clone(), number + 1, text.to_string());
-                entries.push(Entry { file, line, text, token, how, run });
+                entries.push(Entry { file, line, text, token, flags, run });
             }
         }
     }
     Ok(entries)
 }
 
-pub fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
-    let about = |error: std::io::Error| format!("{}: {error}", folder.display());
-    let entries: Result<Vec<_>, _> = fs::read_dir(folder).map_err(about)?.collect();
-    let mut files: Vec<PathBuf> = entries.map_err(about)?.into_iter().map(|entry| entry.path()).collect();
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
-    files.sort();
-    Ok(files)
-}
-
-pub fn read_text(file: &Path) -> Result<String, String> {
-    fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
+/// The files of a corpus that list runs.
+pub fn lists(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    let mut paths = files::list(folder)?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
+    Ok(paths)
 }
 
 /// The run on this line, if there is one.
@@ -74,11 +65,11 @@ pub fn run_of(line: &str) -> Option<&str> {
     Some(line.trim()).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-pub fn parse(text: &str, folder: &Path) -> Result<(Token, How, Option<Box<Stored>>), String> {
+fn parse(text: &str, folder: &Path) -> Result<(Token, RunFlags, Option<Box<SavedRun>>), String> {
     if text.ends_with(".json") {
-        let saved: Failure = serde_json::from_str(&read_text(&folder.join(text))?)
-            .map_err(|error| format!("{text}: no saved failure: {error}"))?;
-        return Ok((saved.token.parse()?, saved.how, saved.run));
+        let saved =
+            Failure::parse(&files::read(&folder.join(text))?).map_err(|error| format!("{text}: {error}"))?;
+        return Ok((saved.token.parse()?, saved.flags, saved.run));
     }
-    Ok((text.parse()?, How::default(), None))
+    Ok((text.parse()?, RunFlags::default(), None))
 }

@@ -132,13 +132,18 @@ fn merged_shards_equal_one_run_of_all_seeds() {
     assert!(written.contains("tests=\"2\" failures=\"1\" errors=\"0\" skipped=\"0\""), "{written}");
 }
 
-#[test]
-fn saved_failures_are_replayed_and_compared() {
-    let folder = Folder::new("saved");
+/// Runs a seed that fails, and returns the file that is saved.
+fn saved_failure(folder: &Folder) -> fs::DirEntry {
     let out = folder.file("out");
     let args = ["run", "--seed", "9", "--canary", "1000", "--progress", "none", "--out", &out];
     assert_eq!(etcdsim(&args).status.code(), Some(1));
-    let file = fs::read_dir(folder.file("out/failures")).unwrap().next().unwrap().unwrap().path();
+    fs::read_dir(folder.file("out/failures")).unwrap().next().unwrap().unwrap()
+}
+
+#[test]
+fn saved_failures_are_replayed_and_compared() {
+    let folder = Folder::new("saved");
+    let file = saved_failure(&folder).path();
     let file = file.to_str().unwrap();
     assert_eq!(etcdsim(&["replay", file]).status.code(), Some(1), "it fails as it failed then");
 
@@ -147,7 +152,7 @@ fn saved_failures_are_replayed_and_compared() {
     let changes: [(Change, &str); 3] = [
         (|saved| saved.event += 1, "at event"),
         (|saved| saved.digest = "0".repeat(32), "transcript"),
-        (|saved| saved.how.canary = None, "transcript"),
+        (|saved| saved.flags.canary = None, "transcript"),
     ];
     for (change, word) in changes {
         let mut other = saved.clone();
@@ -244,10 +249,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     ]);
     assert_eq!(added.status.code(), Some(0), "{}", text(&added.stderr));
     // A failure with options that a token does not contain is saved as a file.
-    let out = folder.file("out");
-    let args = ["run", "--seed", "9", "--canary", "1000", "--progress", "none", "--out", &out];
-    assert_eq!(etcdsim(&args).status.code(), Some(1));
-    let file = fs::read_dir(folder.file("out/failures")).unwrap().next().unwrap().unwrap();
+    let file = saved_failure(&folder);
     let (path, name) = (file.path(), file.file_name().into_string().unwrap());
     assert_eq!(
         corpus(&["add", path.to_str().unwrap(), "--description", "A bird.", "--to", "tale"]).status.code(),
@@ -281,9 +283,8 @@ fn a_corpus_can_be_extended_run_and_pruned() {
 
 #[test]
 fn a_replay_can_be_exported_and_compared() {
-    let folder = std::env::temp_dir().join(format!("etcdsim-cli-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("a folder of one's own");
-    let path = |name: &str| folder.join(name).display().to_string();
+    let folder = Folder::new("exports");
+    let path = |name: &str| folder.file(name);
     let (html, json, report) = (path("run.html"), path("run.json"), path("report"));
     let made = etcdsim(&["replay", "11", "--html", &html, "--export", "recording", "--out", &json]);
     assert_eq!(made.status.code(), Some(0), "{}", text(&made.stderr));
@@ -297,11 +298,10 @@ fn a_replay_can_be_exported_and_compared() {
     assert!(text(&parted.stdout).contains("events are the same; then"), "{}", text(&parted.stdout));
     let exported = etcdsim(&["replay", "11", "--export", "robustness", "--out", &report]);
     assert_eq!(exported.status.code(), Some(0));
-    assert!(folder.join("report/client-0/operations.json").is_file());
+    assert!(fs::metadata(path("report/client-0/operations.json")).unwrap().is_file());
     for wrong in [&["replay", "11", "--export", "edn"][..], &["replay", "11", "--diff", &path("nothing")]] {
         assert_eq!(etcdsim(wrong).status.code(), Some(2), "{wrong:?}");
     }
-    std::fs::remove_dir_all(&folder).expect("it was made here");
 }
 
 #[test]

@@ -5,11 +5,11 @@ mod robustness;
 mod shiviz;
 mod tla;
 
-pub use edn::edn;
-pub use perfetto::perfetto;
-pub use robustness::robustness;
-pub use shiviz::shiviz;
-pub use tla::{RaftTrace, raft_trace};
+use edn::edn;
+use perfetto::perfetto;
+use robustness::robustness;
+use shiviz::shiviz;
+use tla::{RaftTrace, raft_trace};
 
 use crate::run::recording::{MemberFile, Recording};
 use bytes::Bytes;
@@ -47,28 +47,24 @@ pub struct Piece {
 
 /// The files of an export, and a remark on what is left out.
 pub fn pieces(recording: &Recording, format: Format) -> (Vec<Piece>, Option<String>) {
-    let text = match format {
-        Format::Shiviz => shiviz(recording),
-        Format::Perfetto => perfetto(recording),
-        Format::Edn => {
-            let (text, remark) = edn(recording);
-            return (vec![Piece { path: PathBuf::new(), content: text.into_bytes() }], remark);
-        }
+    let (text, remark) = match format {
+        Format::Shiviz => (shiviz(recording), None),
+        Format::Perfetto => (perfetto(recording), None),
+        Format::Edn => edn(recording),
         Format::Recording => {
-            serde_json::to_string(recording).expect("a recording holds nothing that JSON cannot")
+            (serde_json::to_string(recording).expect("a recording holds nothing that JSON cannot"), None)
         }
         Format::Tla => {
             let RaftTrace { text, end } = raft_trace(&recording.raft_steps.0);
-            let remark = (!end.is_empty()).then_some(end);
-            return (vec![Piece { path: PathBuf::new(), content: text.into_bytes() }], remark);
+            (text, (!end.is_empty()).then_some(end))
         }
         Format::Members => return (recording.lives.iter().map(life).collect(), None),
         Format::Robustness => {
             let (pieces, left_out) = robustness(recording);
-            return (pieces, robustness::sentence(left_out));
+            return (pieces, robustness::remark(left_out));
         }
     };
-    (vec![Piece { path: PathBuf::new(), content: text.into_bytes() }], None)
+    (vec![Piece { path: PathBuf::new(), content: text.into_bytes() }], remark)
 }
 
 /// One directory for each member. A machine can have run several, one after the other.

@@ -18,7 +18,7 @@ use detcd_runtime_sim::Event;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::PathBuf};
 
-pub fn sentence(left_out: LeftOut) -> Option<String> {
+pub fn remark(left_out: LeftOut) -> Option<String> {
     let harm = if left_out.is_harmless() { "" } else { "; their model cannot follow this run" };
     (left_out != LeftOut::default()).then(|| format!("{left_out}{harm}"))
 }

@@ -7,6 +7,7 @@ use crate::run::recording::{
     derive::{self, Flight, Track},
 };
 use crate::{check::checkers::READER, report::explain::in_short};
+use detcd_jepsen_like::report::escaped;
 use serde::Serialize;
 
 const TEMPLATE: &str = include_str!("page.html");
@@ -67,10 +68,6 @@ fn fill(parts: &[(&str, &str)]) -> String {
 /// Escapes JSON so that it cannot end its script element or begin a comment.
 fn inert(json: &str) -> String {
     json.replace('<', "\\u003c")
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
 //! Helpers for tests of the command line.
-#![allow(dead_code, reason = "each test uses its part")]
 
 use std::{
     path::PathBuf,
