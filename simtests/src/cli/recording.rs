@@ -2,7 +2,9 @@
 use super::exit::{BROKEN, CLEAN, Error, VIOLATION};
 use crate::{
     check::verdict::Verdict,
-    recordings::{self, Broken, End, Events, Folder, Incident, Replay, Stop, Summary, format_time},
+    recordings::{
+        self, Ending, Events, Folder, Incident, Replay, ReplaySummary, Stop, Violation, format_time,
+    },
     report::Outputs,
 };
 use detcd_driver::recorder::Head;
@@ -12,7 +14,7 @@ use std::path::PathBuf;
 /// Lines of inputs and effects shown of one turn.
 const LINES: usize = 40;
 
-pub struct Wish<'a> {
+pub struct ReplayOptions<'a> {
     pub paths: Vec<PathBuf>,
     pub stop: Stop,
     /// The number of events to print.
@@ -27,8 +29,8 @@ pub fn stop(text: &str) -> Result<Stop, String> {
         .ok_or_else(|| "expected the number of a turn, or a time such as 2026-01-31T03:04:05.678Z".to_owned())
 }
 
-pub fn replay(wish: &Wish<'_>) -> Result<u8, Error> {
-    let folders = wish.paths.iter().map(|path| Folder::open(path)).collect::<Result<Vec<_>, _>>()?;
+pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
+    let folders = options.paths.iter().map(|path| Folder::open(path)).collect::<Result<Vec<_>, _>>()?;
     let heads: Vec<&Head> = folders.iter().filter_map(|folder| Some(&folder.files.first()?.1)).collect();
     let mut members: Vec<_> = heads.iter().map(|head| head.member).collect();
     members.sort();
@@ -38,10 +40,10 @@ pub fn replay(wish: &Wish<'_>) -> Result<u8, Error> {
     }
     heads.iter().for_each(|head| introduce(head));
     let begun = heads.iter().map(|head| head.wall_ns).min().unwrap_or_default();
-    let mut events = Events::new(begun, wish.trace, folders.len() == 1);
-    let incident = Incident::play(&folders, wish.stop, &mut events)?;
+    let mut events = Events::new(begun, options.trace, folders.len() == 1);
+    let incident = Incident::replay(&folders, options.stop, &mut events)?;
     for replay in &incident.replays {
-        if !matches!(replay.summary.end, End::End | End::Torn) || incident.violation().is_some() {
+        if !matches!(replay.summary.end, Ending::Complete | Ending::Torn) || incident.violation().is_some() {
             show(replay);
         }
     }
@@ -57,13 +59,13 @@ pub fn replay(wish: &Wish<'_>) -> Result<u8, Error> {
         Verdict::Fail { checker, text } => println!("FAIL {checker}: {text}"),
         _ => println!("CLEAN: this version decides as the recorded one did, and no rule is broken"),
     }
-    if wish.outputs.is_any() {
-        let paths: Vec<String> = wish.paths.iter().map(|path| path.display().to_string()).collect();
+    if options.outputs.is_any() {
+        let paths: Vec<String> = options.paths.iter().map(|path| path.display().to_string()).collect();
         let members: Vec<String> = members.iter().map(ToString::to_string).collect();
         let title = format!("recording of {}", members.join(", "));
         let mut recording = events.finish(title, format!("etcdsim replay {}", paths.join(" ")));
         recording.conclude(&verdict, Digest::default());
-        print!("{}", wish.outputs.make(&recording, |_| None)?);
+        print!("{}", options.outputs.make(&recording, |_| None)?);
     }
     Ok(code)
 }
@@ -99,13 +101,13 @@ fn print_some(label: &str, lines: impl Iterator<Item = String>) {
     }
 }
 
-fn conclude(head: &Head, folder: &Folder, summary: &Summary) {
+fn conclude(head: &Head, folder: &Folder, summary: &ReplaySummary) {
     let remark = match &summary.end {
-        End::End => "",
-        End::Torn => "; it ends inside a record, as after a power failure",
-        End::Stopped => "; stopped",
-        End::Differs { .. } => "; then this version differs",
-        End::Panics { .. } => "; then the core panics",
+        Ending::Complete => "",
+        Ending::Torn => "; it ends inside a record, as after a power failure",
+        Ending::Stopped => "; stopped",
+        Ending::Differs { .. } => "; then this version differs",
+        Ending::Panics { .. } => "; then the core panics",
     };
     println!(
         "member {}: {} turns of {} lives up to {}, {} states compared{remark}",
@@ -133,23 +135,23 @@ fn conclude(head: &Head, folder: &Folder, summary: &Summary) {
 /// A broken rule says more than a difference, which a later version can have on purpose.
 fn verdict(incident: &Incident<'_>) -> (Verdict, u8) {
     let fail = |checker: &str, text: String| Verdict::Fail { checker: checker.to_owned(), text };
-    if let Some(Broken { rule, text, at }) = incident.violation() {
+    if let Some(Violation { rule, text, at }) = incident.violation() {
         return (fail(rule, format!("{text}, at {}", format_time(*at))), VIOLATION);
     }
     for replay in &incident.replays {
         match &replay.summary.end {
-            End::End | End::Torn | End::Stopped => {}
-            End::Differs { turn, differences } => {
+            Ending::Complete | Ending::Torn | Ending::Stopped => {}
+            Ending::Differs { turn, differences } => {
                 let differences: Vec<String> = differences.iter().map(ToString::to_string).collect();
                 let text = differences.join("; ");
                 let text = format!("this version decides otherwise in turn {turn}: {text}");
                 return (fail("replay", text), BROKEN);
             }
-            End::Panics { turn, text, is_recorded: true } => {
+            Ending::Panics { turn, text, is_recorded: true } => {
                 let text = format!("in turn {turn}, in which the member ended, too: {text}");
                 return (fail("panic", text), VIOLATION);
             }
-            End::Panics { turn, text, is_recorded: false } => {
+            Ending::Panics { turn, text, is_recorded: false } => {
                 return (fail("replay", format!("this version panics in turn {turn}: {text}")), BROKEN);
             }
         }

@@ -1,7 +1,7 @@
 //! `etcdsim replay`: repeats one run.
 use super::{
     exit::{self, BROKEN, Error},
-    recording::{self, Wish},
+    recording::{self, ReplayOptions},
     subject::{Case, Subject, case},
 };
 use crate::{
@@ -64,7 +64,7 @@ impl Replay {
             paths.extend(self.others.iter().cloned());
             let stop = self.at.unwrap_or_default();
             let trace = if self.trace { self.until.unwrap_or(usize::MAX) } else { 0 };
-            return recording::replay(&Wish { paths, stop, trace, outputs: &self.outputs });
+            return recording::replay(&ReplayOptions { paths, stop, trace, outputs: &self.outputs });
         }
         if self.at.is_some() {
             return Err("--at stops the recording of a member; a run has --until".to_owned().into());

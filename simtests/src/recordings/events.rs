@@ -1,5 +1,5 @@
 //! A replay as the events of a simulated run, for the same page, exports and transcript.
-use super::{play::See, requests, show, time};
+use super::{requests, show, time};
 use crate::{
     check::verdict::Verdict,
     run::recording::{Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text},
@@ -16,24 +16,21 @@ const EVENTS: usize = 20_000;
 
 /// The members that appear in recordings, in that order: a slot of the page for each.
 #[derive(Clone, Debug, Default)]
-pub struct Slots(Vec<MemberId>);
+struct Slots(Vec<MemberId>);
 
 impl Slots {
-    pub fn of(&mut self, member: MemberId) -> Slot {
+    fn of(&mut self, member: MemberId) -> Slot {
         self.0.iter().position(|known| *known == member).unwrap_or_else(|| {
             self.0.push(member);
             self.0.len() - 1
         })
     }
-
-    pub fn members(&self) -> &[MemberId] {
-        &self.0
-    }
 }
 
 /// Collects the last events, and prints the first.
+#[derive(Default)]
 pub struct Events {
-    pub slots: Slots,
+    slots: Slots,
     /// Time 0 of the events, in nanoseconds since 1970.
     origin: u64,
     /// Events to print beside.
@@ -59,23 +56,7 @@ pub struct Events {
 
 impl Events {
     pub fn new(origin: u64, prints: usize, is_alone: bool) -> Events {
-        Events {
-            slots: Slots::default(),
-            origin,
-            prints,
-            is_alone,
-            events: VecDeque::new(),
-            dropped: 0,
-            calls: VecDeque::new(),
-            waiting: BTreeMap::new(),
-            idle: BTreeSet::new(),
-            clients: 0,
-            calls_dropped: 0,
-            raft_statuses: VecDeque::new(),
-            last_status: BTreeMap::new(),
-            segments: BTreeMap::new(),
-            lives: 0,
-        }
+        Events { origin, prints, is_alone, ..Events::default() }
     }
 
     fn add(&mut self, at: u64, event: Event<String>) {
@@ -166,8 +147,8 @@ impl Events {
         self.add(at, Event::Client { client: client as usize, line: format!("#{} < {text}", ticket.0) });
     }
 
-    /// Notes a change of the Raft status.
-    fn look(&mut self, at: u64, member: Slot, player: &Player) {
+    /// Notes the Raft status, if it has changed.
+    fn note_status(&mut self, at: u64, member: Slot, player: &Player) {
         let status = player.replica().status();
         let now = RaftStatus {
             at: at.saturating_sub(self.origin),
@@ -212,7 +193,7 @@ impl Events {
             Line { label: "begins".into(), text: time::format(origin + first) },
             Line { label: "left out".into(), text: format!("{dropped} events before") },
         ];
-        configuration.extend(slots.members().iter().enumerate().map(|(slot, member)| Line {
+        configuration.extend(slots.0.iter().enumerate().map(|(slot, member)| Line {
             label: format!("m{}", slot + 1),
             text: format!("member {member}"),
         }));
@@ -221,7 +202,7 @@ impl Events {
             title,
             replay,
             configuration,
-            members: slots.members().len(),
+            members: slots.0.len(),
             simulated_ns: since(end) + 1,
             events: events.into_iter().map(|kept| Recorded { at: since(kept.at), ..kept }).collect(),
             calls: calls.into(),
@@ -232,13 +213,9 @@ impl Events {
             ..Recording::default()
         }
     }
-}
 
-impl See for Events {
-    fn begins(&mut self, player: &Player, continues: bool) {
-        if continues {
-            return;
-        }
+    /// A life begins, or goes on after a gap in its recording.
+    pub(super) fn on_start(&mut self, player: &Player) {
         let (head, status) = (player.head(), player.replica().status());
         let (at, member) = (head.wall_ns, self.slots.of(head.member));
         for peer in player.replica().update().view.members.iter() {
@@ -254,19 +231,13 @@ impl See for Events {
         // The page takes names and roles from these notes.
         let term = status.term;
         self.note(at, member, format!("Info booted member={} term={term} as recorded", head.member));
-        let role = match status.role {
-            RoleKind::Follower => None,
-            RoleKind::PreCandidate => Some("pre-candidate"),
-            RoleKind::Candidate => Some("candidate"),
-            RoleKind::Leader => Some("leader"),
-        };
-        if let Some(role) = role {
-            self.note(at, member, format!("Info became {role} term={term}"));
+        if status.role != RoleKind::Follower {
+            self.note(at, member, format!("Info became {} term={term}", show::role(status.role)));
         }
-        self.look(at, member, player);
+        self.note_status(at, member, player);
     }
 
-    fn takes(&mut self, at: u64, player: &Player, turn: &Turn) {
+    pub(super) fn on_inputs(&mut self, at: u64, player: &Player, turn: &Turn) {
         let member = self.slots.of(player.head().member);
         for input in &turn.inputs {
             match input {
@@ -305,7 +276,7 @@ impl See for Events {
         }
     }
 
-    fn decided(&mut self, at: u64, player: &Player, played: &Played) {
+    pub(super) fn on_effects(&mut self, at: u64, player: &Player, played: &Played) {
         let member = self.slots.of(player.head().member);
         for effect in played.effects.iter() {
             match effect {
@@ -334,6 +305,6 @@ impl See for Events {
                 Effect::Tokens(_) | Effect::Publish(_) | Effect::Peers { .. } => {}
             }
         }
-        self.look(at, member, player);
+        self.note_status(at, member, player);
     }
 }

@@ -1,9 +1,10 @@
 //! The files of one member's recording.
+use crate::report::files::{error_at, list};
 use bytes::Bytes;
 use detcd_driver::recorder::{Group, Head, Unreadable, is_file_name, read_head};
 use std::{
     fs::{self, File},
-    io::{self, Read as _},
+    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -11,7 +12,6 @@ use std::{
 const HEAD_BYTES: u64 = 4096;
 
 pub struct Folder {
-    pub path: PathBuf,
     /// Of one member, in the order of their times.
     pub files: Vec<(PathBuf, Head)>,
     /// Files without a turn, as a power failure can leave them.
@@ -28,50 +28,46 @@ pub fn is_recording(path: &Path) -> bool {
 impl Folder {
     /// `path`: a directory that `etcd --record` wrote, or one of its files.
     pub fn open(path: &Path) -> Result<Folder, String> {
-        let wrong = |path: &Path, why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
         let mut paths = vec![path.to_owned()];
         if path.is_dir() {
-            let entries = fs::read_dir(path).and_then(|entries| entries.collect::<io::Result<Vec<_>>>());
-            let entries = entries.map_err(|error| wrong(path, &error))?;
-            paths = entries.into_iter().map(|entry| entry.path()).filter(|path| is_recording(path)).collect();
-            paths.retain(|path| path.is_file());
-            paths.sort();
+            paths = list(path)?;
+            paths.retain(|path| path.is_file() && is_recording(path));
         }
         let (mut files, mut short) = (Vec::<(PathBuf, Head)>::new(), Vec::new());
         let (mut others, mut refused) = (Vec::new(), None);
         for path in paths {
             let mut bytes = Vec::new();
             let read = File::open(&path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut bytes));
-            read.map_err(|error| wrong(&path, &error))?;
+            read.map_err(|error| error_at(&path, error))?;
             match read_head(&bytes.into()) {
                 Ok((head, _)) => files.push((path, head)),
                 Err(Unreadable::Short) => short.push(path),
                 Err(why @ Unreadable::Layout { .. }) => {
-                    refused = Some(wrong(&path, &why));
+                    refused = Some(error_at(&path, why));
                     others.push(path);
                 }
-                Err(why) => return Err(wrong(&path, &why)),
+                Err(why) => return Err(error_at(&path, why)),
             }
         }
         let Some(member) = files.last().map(|(_, head)| head.member) else {
             return Err(
-                refused.unwrap_or_else(|| wrong(path, &"there is no recording of a member with a turn"))
+                refused.unwrap_or_else(|| error_at(path, "there is no recording of a member with a turn"))
             );
         };
         // A replaced member has another ID and the same directory.
         let (files, earlier): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|(_, head)| head.member == member);
         others.extend(earlier.into_iter().map(|(path, _)| path));
-        Ok(Folder { path: path.to_owned(), files, short, others })
+        Ok(Folder { files, short, others })
     }
 
     /// Reads a whole file. `None` if it ends before its first turn.
     pub fn group(path: &Path) -> Result<Option<Group>, String> {
-        let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let bytes = fs::read(path).map_err(|error| error_at(path, error))?;
         match Group::read(&Bytes::from(bytes)) {
             Ok(group) => Ok(Some(group)),
             Err(Unreadable::Short) => Ok(None),
-            Err(why) => Err(format!("{}: {why}", path.display())),
+            Err(why) => Err(error_at(path, why)),
         }
     }
 }

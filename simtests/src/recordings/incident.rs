@@ -1,11 +1,11 @@
 //! The recordings of one or several members, played together in the order of their times.
 use super::{
-    Broken, Events, Folder, Replay, Stop,
-    play::See,
-    rules::{InTerm, Rules},
+    events::Events,
+    folder::Folder,
+    replay::{Observers, Replay, Stop},
+    rules::{InTerm, Rules, Violation},
 };
 use detcd_core::MemberId;
-use detcd_driver::recorder::{Played, Player, Turn};
 use std::{collections::BTreeMap, fmt};
 
 /// Terms shown.
@@ -16,49 +16,27 @@ pub struct Incident<'a> {
     rules: Rules,
 }
 
-/// Shows each turn to the page and to the rules.
-struct Both<'e> {
-    events: &'e mut Events,
-    rules: &'e mut Rules,
-}
-
-impl See for Both<'_> {
-    fn begins(&mut self, player: &Player, continues: bool) {
-        self.events.begins(player, continues);
-        self.rules.begins(player, continues);
-    }
-    fn takes(&mut self, at: u64, player: &Player, turn: &Turn) {
-        self.events.takes(at, player, turn);
-        self.rules.takes(player, turn);
-    }
-    fn decided(&mut self, at: u64, player: &Player, played: &Played) {
-        self.events.decided(at, player, played);
-        self.rules.decided(at, player, played);
-    }
-}
-
 impl<'a> Incident<'a> {
     /// Plays until all recordings end, or up to the first broken rule. Errors: a file cannot be read.
-    pub fn play(folders: &'a [Folder], stop: Stop, events: &mut Events) -> Result<Incident<'a>, String> {
+    pub fn replay(folders: &'a [Folder], stop: Stop, events: &mut Events) -> Result<Incident<'a>, String> {
         let hides_values = folders.iter().flat_map(|folder| &folder.files).any(|(_, head)| head.hides_values);
         let mut rules = Rules::new(hides_values);
         let mut replays: Vec<Replay<'_>> = folders.iter().map(|folder| Replay::new(folder, stop)).collect();
         while rules.broken.is_none() {
-            let mut see = Both { events: &mut *events, rules: &mut rules };
+            let mut observers = Observers { events: &mut *events, rules: &mut rules };
             let mut next: Option<(u64, usize)> = None;
-            for (place, replay) in replays.iter_mut().enumerate() {
-                let at = replay.next_turn(&mut see)?;
-                next = at.map(|at| (at, place)).into_iter().chain(next).min();
+            for (index, replay) in replays.iter_mut().enumerate() {
+                let at = replay.next_turn(&mut observers)?;
+                next = at.map(|at| (at, index)).into_iter().chain(next).min();
             }
-            let Some((_, place)) = next else { break };
-            let Some(replay) = replays.get_mut(place) else { break };
-            replay.play_turn(&mut see)?;
+            let Some((_, index)) = next else { break };
+            replays[index].play_turn(&mut observers)?;
         }
         Ok(Incident { replays, rules })
     }
 
     /// The first broken rule.
-    pub fn violation(&self) -> Option<&Broken> {
+    pub fn violation(&self) -> Option<&Violation> {
         self.rules.broken.as_ref()
     }
 }

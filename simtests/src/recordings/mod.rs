@@ -5,7 +5,7 @@
 mod events;
 mod folder;
 mod incident;
-mod play;
+mod replay;
 mod requests;
 mod rules;
 mod show;
@@ -14,7 +14,7 @@ mod time;
 pub use events::Events;
 pub use folder::{Folder, is_recording};
 pub use incident::Incident;
-pub use play::{End, Replay, Stop, Summary};
-pub use rules::Broken;
+pub use replay::{Ending, Replay, ReplaySummary, Stop};
+pub use rules::Violation;
 pub use show::{effect, input, state};
 pub use time::{format as format_time, parse as parse_time};

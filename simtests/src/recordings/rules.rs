@@ -5,28 +5,19 @@ use detcd_core::{Effect, Input, MemberId};
 use detcd_driver::recorder::{Played, Player, Turn};
 use detcd_proto::raftpb::{Entry, HardState, Message, MessageType};
 use detcd_runtime_sim::transcript::Stir;
-use std::{
-    collections::{BTreeMap, VecDeque},
-    fmt,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Entries that are remembered to be compared with those of other members.
 const REMEMBERED: usize = 4_000_000;
 
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct Violation {
     /// The name of the simulator's invariant.
     pub rule: &'static str,
     pub text: String,
     /// Nanoseconds since 1970.
     pub at: u64,
-}
-
-impl fmt::Display for Broken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}: {}", self.rule, super::format_time(self.at), self.text)
-    }
 }
 
 #[derive(Default)]
@@ -41,7 +32,7 @@ pub struct Rules {
     terms: BTreeMap<u64, InMembers>,
     /// Stand-ins differ between members, so that only terms and lengths can be compared.
     hides_values: bool,
-    pub broken: Option<Broken>,
+    pub broken: Option<Violation>,
 }
 
 /// The entries of one term in the members' logs.
@@ -84,11 +75,10 @@ impl Rules {
         self.terms.iter().map(|(term, members)| (*term, self.leaders.get(term).copied(), members))
     }
 
-    pub fn begins(&mut self, player: &Player, continues: bool) {
+    /// A life begins, or goes on after a gap in its recording.
+    pub fn on_start(&mut self, player: &Player) {
         let (head, status) = (player.head(), player.replica().status());
-        if continues {
-            return;
-        }
+
         // A life begins with the state that its disk has.
         let vote = status.vote.unwrap_or_default().0;
         let state = HardState { term: status.term, vote, commit: status.commit };
@@ -122,10 +112,10 @@ impl Rules {
     }
 
     fn report(&mut self, at: u64, rule: &'static str, text: String) {
-        self.broken.get_or_insert(Broken { rule, text, at });
+        self.broken.get_or_insert(Violation { rule, text, at });
     }
 
-    pub fn takes(&mut self, player: &Player, turn: &Turn) {
+    pub fn on_inputs(&mut self, player: &Player, turn: &Turn) {
         let Some(disk) = self.members.get_mut(&player.head().member) else { return };
         for input in &turn.inputs {
             let Input::Persisted { upto } = input else { continue };
@@ -137,25 +127,25 @@ impl Rules {
         }
     }
 
-    pub fn decided(&mut self, at: u64, player: &Player, played: &Played) {
+    pub fn on_effects(&mut self, at: u64, player: &Player, played: &Played) {
         let member = player.head().member;
-        self.commits(at, member, player);
+        self.check_commits(at, member, player);
         for effect in played.effects.iter() {
             match effect {
-                Effect::Persist { upto, bytes, .. } => self.writes(at, member, *upto, bytes),
+                Effect::Persist { upto, bytes, .. } => self.check_write(at, member, *upto, bytes),
                 Effect::Send { message, .. } | Effect::SendCheckpoint { message, .. } => {
-                    self.sends(at, member, message);
+                    self.check_message(at, member, message);
                 }
                 Effect::Publish(update) => {
                     let (index, revision) = (update.log_position.index, update.view.keyspace.revision());
-                    self.shows(at, member, index, revision);
+                    self.check_revision(at, member, index, revision);
                 }
                 _ => {}
             }
         }
     }
 
-    fn writes(&mut self, at: u64, member: MemberId, upto: u64, bytes: &[u8]) {
+    fn check_write(&mut self, at: u64, member: MemberId, upto: u64, bytes: &[u8]) {
         let mut write = Write { upto, state: None, last_index: None };
         for record in records(bytes).iter() {
             match record {
@@ -182,7 +172,7 @@ impl Rules {
         }
     }
 
-    fn sends(&mut self, at: u64, member: MemberId, message: &Message) {
+    fn check_message(&mut self, at: u64, member: MemberId, message: &Message) {
         if is_of_leader(message) {
             let leader = *self.leaders.entry(message.term).or_insert(member);
             if leader != member {
@@ -218,7 +208,7 @@ impl Rules {
     }
 
     /// Compares the revision behind an entry with that of the other members.
-    fn shows(&mut self, at: u64, member: MemberId, index: u64, revision: i64) {
+    fn check_revision(&mut self, at: u64, member: MemberId, index: u64, revision: i64) {
         let (known, first) = *self.revisions.entry(index).or_insert((revision, member));
         if known != revision {
             let text =
@@ -231,7 +221,7 @@ impl Rules {
     }
 
     /// Compares the entries that the member takes for committed with those of the other members.
-    fn commits(&mut self, at: u64, member: MemberId, player: &Player) {
+    fn check_commits(&mut self, at: u64, member: MemberId, player: &Player) {
         let commit = player.replica().status().commit;
         let Some(disk) = self.members.get_mut(&member) else { return };
         disk.commit = commit;

@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 /// Entries shown of the end of the log.
 const ENTRIES: usize = 20;
 
-pub fn message(message: &Message) -> String {
+fn message(message: &Message) -> String {
     let Message { term, log_term, index, commit, reject, entries, .. } = message;
     let kind = kind_name(message.r#type);
     let mut text = format!("{kind} term={term} index={index} log-term={log_term} commit={commit}");
@@ -28,7 +28,7 @@ pub fn message(message: &Message) -> String {
     text
 }
 
-pub fn entry(entry: &Entry) -> String {
+fn entry(entry: &Entry) -> String {
     let data = entry.data.as_deref().unwrap_or_default();
     let content = if entry.r#type == EntryType::EntryConfChange as i32 {
         ConfChange::decode(data).map_or_else(
@@ -100,16 +100,20 @@ pub fn effect(effect: &Effect) -> Option<String> {
     })
 }
 
-/// The state of the core and the end of its log, in lines.
-pub fn state(at: u64, replica: &Replica) -> String {
-    let (status, update) = (replica.status(), replica.update());
-    let (view, keyspace) = (&update.view, &update.view.keyspace);
-    let role = match status.role {
+pub fn role(role: RoleKind) -> &'static str {
+    match role {
         RoleKind::Follower => "follower",
         RoleKind::PreCandidate => "pre-candidate",
         RoleKind::Candidate => "candidate",
         RoleKind::Leader => "leader",
-    };
+    }
+}
+
+/// The state of the core and the end of its log, in lines.
+pub fn state(at: u64, replica: &Replica) -> String {
+    let (status, update) = (replica.status(), replica.update());
+    let (view, keyspace) = (&update.view, &update.view.keyspace);
+    let role = role(status.role);
     let id = |id: Option<MemberId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
     let mut text = format!("member {} at {}\n", status.id, time::format(at));
     let mut line = |label: &str, content: String| {

@@ -117,7 +117,7 @@ fn a_seeded_bug_is_found_in_the_recording_of_a_member() {
             std::fs::write(&path, &file.content).unwrap();
             let recorded = [Recorded::open(path.as_ref()).unwrap()];
             let mut events = Events::new(0, 0, true);
-            let incident = Incident::play(&recorded, Stop::End, &mut events).unwrap();
+            let incident = Incident::replay(&recorded, Stop::Never, &mut events).unwrap();
             let Some(broken) = incident.violation().filter(|broken| broken.rule == "vote-durable") else {
                 return false;
             };

@@ -1,12 +1,14 @@
 //! Events that a kind of violation depends on, whether or not its text names them. They are steps to it, and no fault
 //! displaces them.
 use super::{
-    events::{CAUSE, Told, is_grant},
+    calls::impossible,
+    clue::{CAUSE, Clue},
     leases,
     named::Named,
+    phrases::note,
     reads,
 };
-use crate::run::recording::{Evidence, Fault, Recording};
+use crate::run::recording::{Fault, Recording};
 use detcd_runtime_sim::{Event, Recorded, Slot};
 use std::collections::BTreeSet;
 
@@ -19,7 +21,7 @@ pub struct Causes<'a> {
     /// When a named member lost the part of its log that it lacks.
     lost_log_at: Option<u64>,
     /// Conclusions from several events.
-    pub told: Vec<Told>,
+    pub clues: Vec<Clue>,
 }
 
 impl<'a> Causes<'a> {
@@ -29,24 +31,23 @@ impl<'a> Causes<'a> {
             members: named.members.clone(),
             leaders_from: None,
             lost_log_at: None,
-            told: Vec::new(),
+            clues: Vec::new(),
         };
         if named.breaks_lease {
-            let grants = recording.calls.iter().filter(|call| is_grant(call, named));
+            let grants = recording.calls.iter().filter(|call| named.is_granted_by(call));
             causes.leaders_from = Some(grants.map(|grant| grant.call).min().unwrap_or(0));
         }
-        let stale = recording.calls.iter().find(|call| call.evidence == Evidence::Impossible);
-        if let Some(read) = stale
+        if let Some(read) = impossible(recording)
             && let Some(answer) = reads::answer(recording, read)
         {
             causes.members.insert(answer.leader);
             causes.leaders_from = Some(answer.led_from);
             let at = read.ret.unwrap_or(read.call);
-            causes.told.push(Told { at, weight: CAUSE, text: answer.text });
+            causes.clues.push(Clue { at, weight: CAUSE, text: answer.text });
         }
         if recording.verdict.checker == "lost-tail" {
             causes.lost_log_at = Some(last_loss(recording, &named.members));
-            causes.told.extend(named.members.iter().map(|member| Told {
+            causes.clues.extend(named.members.iter().map(|member| Clue {
                 at: recording.verdict.at,
                 weight: CAUSE,
                 text: format!("m{} has not noted since then that its log is whole again", member + 1),
@@ -94,9 +95,4 @@ fn last_loss(recording: &Recording, members: &BTreeSet<Slot>) -> u64 {
         _ => false,
     };
     before.skip_while(|kept| !misses(kept)).find(loses).map_or(0, |kept| kept.at)
-}
-
-/// The text after the level.
-fn note(line: &str) -> &str {
-    line.split_once(' ').map_or(line, |(_, note)| note)
 }

@@ -1,37 +1,23 @@
-//! The events of a run that tell why it failed. Each has a weight, and the heaviest are shown.
+//! Finds the clues among the events of a run, and weighs them.
 //!
 //! Events that every run has weigh nothing: ordinary boots, messages, progress of watches, routine notes.
 use super::{
+    calls::{call_text, is_write, keys, lease, revision},
     causes::Causes,
+    clue::{CAUSE, Clue, LINK, NEEDED, ORIGIN, PERHAPS_NEEDED, PROOF},
     last, leases,
-    named::{Named, keys},
+    named::Named,
     needed::Relevance,
+    phrases::{self, brief, count, member_names, milliseconds, with_names},
     words,
 };
 use crate::{
     check::checkers::READER,
-    run::recording::{Call, CallResult, Evidence, Fault, Recording, Reply, Watcher},
+    run::recording::{Call, Evidence, Fault, Recording, Reply, Watcher},
 };
-use detcd_jepsen_like::history::{Request, Response};
+use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::{Event, Slot};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// An event as a line of text.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
-    pub at: u64,
-    pub weight: u32,
-    pub text: String,
-}
-
-/// From this weight on, an event belongs to the violation itself.
-pub const PROOF: u32 = 20;
-/// A leader change or a fault between the proofs is shown with them.
-pub const LINK: u32 = 10;
-/// The grant of a lease that breaks a rule.
-const ORIGIN: u32 = PROOF - 1;
-/// An event that violations of this kind depend on. The steps begin with the first of these.
-pub const CAUSE: u32 = ORIGIN - 1;
 
 /// Notes of members that tell of something unusual, by their beginning, with their weights.
 const NOTES: [(&str, u32); 20] = [
@@ -60,16 +46,13 @@ const NOTES: [(&str, u32); 20] = [
 /// Added to events of members that the violation names, and to those that carry a number of it.
 const OF_NAMED_MEMBER: u32 = 2;
 const OF_NAMED_NUMBER: u32 = 5;
-/// Faults that the failure needs, and faults of which that is not known. Neither displaces a cause.
-const NEEDED: u32 = 15;
-const PERHAPS_NEEDED: u32 = 6;
 
 /// Everything of some weight up to the violation, in the order of time.
-pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Vec<Told> {
+pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Vec<Clue> {
     let names = member_names(recording);
     let mut causes = Causes::of(recording, named);
     // A conclusion precedes the event that it explains.
-    let mut told: Vec<Told> = std::mem::take(&mut causes.told);
+    let mut clues: Vec<Clue> = std::mem::take(&mut causes.clues);
     for (i, fault) in recording.faults.iter().enumerate() {
         let Some(weight) = fault_weight(&recording.faults, i, relevance, &causes.members) else { continue };
         let weight = if causes.has_fault(fault) { CAUSE } else { weight };
@@ -80,44 +63,44 @@ pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Ve
             };
             format!("{}{lasts}", brief(&fault.text))
         });
-        told.push(Told { at: fault.from, weight, text: format!("fault: {text}") });
+        clues.push(Clue { at: fault.from, weight, text: format!("fault: {text}") });
     }
-    told.extend(recording.calls.iter().filter_map(|call| told_call(call, named)));
+    clues.extend(recording.calls.iter().filter_map(|call| call_clue(call, named)));
     let violation = recording.verdict.event.unwrap_or(recording.events.len());
     let before = &recording.events[..violation];
     if named.breaks_lease {
-        told.extend(leases::renewals(before, named));
+        clues.extend(leases::renewals(before, named));
     }
     for kept in before {
-        if let Some((member, weight, text)) = told_event(&kept.event, named, &names) {
+        if let Some((member, weight, text)) = event_clue(&kept.event, named, &names) {
             if member.is_some_and(|member| relevance.is_from_superfluous(recording, member, kept)) {
                 continue;
             }
             let of_named = member.is_some_and(|member| named.members.contains(&member));
             let weight =
                 if causes.has(kept) { CAUSE } else { weight + if of_named { OF_NAMED_MEMBER } else { 0 } };
-            told.push(Told { at: kept.at, weight, text });
+            clues.push(Clue { at: kept.at, weight, text });
         }
     }
-    told.extend(
-        recording.watchers.iter().flat_map(|watcher| told_watcher(watcher, named, recording.verdict.at)),
+    clues.extend(
+        recording.watchers.iter().flat_map(|watcher| watcher_clues(watcher, named, recording.verdict.at)),
     );
     // Requests tell more than messages.
-    let has_proof = told.iter().any(|told| told.weight >= PROOF);
+    let has_proof = clues.iter().any(|clue| clue.weight >= PROOF);
     match recording.verdict.event {
         _ if has_proof => {}
         // A lease ends by time, not by a message.
         Some(_) if named.breaks_lease => {}
         Some(violation) => {
             // Fewer are enough if the cause is known.
-            let count = if told.iter().any(|told| told.weight >= CAUSE) { 3 } else { 5 };
-            told.extend(last::steps(&recording.events, violation, named, count));
+            let count = if clues.iter().any(|clue| clue.weight >= CAUSE) { 3 } else { 5 };
+            clues.extend(last::steps(&recording.events, violation, named, count));
         }
-        None => told.extend(last::messages(before, named)),
+        None => clues.extend(last::messages(before, named)),
     }
-    told.retain(|told| told.at <= recording.verdict.at);
-    told.sort_by_key(|told| told.at);
-    told
+    clues.retain(|clue| clue.at <= recording.verdict.at);
+    clues.sort_by_key(|clue| clue.at);
+    clues
 }
 
 /// None for a fault that the failure does not need.
@@ -136,44 +119,7 @@ fn fault_weight(faults: &[Fault], i: usize, relevance: &Relevance, members: &BTr
     }
 }
 
-/// Splits off the events that belong to the violation: the proofs, the causes, the faults that it needs, and what links
-/// them. Both parts hold at most `count` events, the heaviest, in the order of time.
-pub fn split(told: Vec<Told>, count: usize) -> (Vec<Told>, Vec<Told>) {
-    let first = told.iter().find(|told| told.weight >= CAUSE).map_or(u64::MAX, |told| told.at);
-    let (steps, others) =
-        told.into_iter().partition(|told| told.weight >= NEEDED || told.weight >= LINK && told.at >= first);
-    (heaviest(merged(steps), count), heaviest(merged(others), count))
-}
-
-/// Tells repeated events once, with their number. The order of the last steps matters, so these stay.
-fn merged(told: Vec<Told>) -> Vec<Told> {
-    let mut times: BTreeMap<String, usize> = BTreeMap::new();
-    for told in &told {
-        *times.entry(told.text.clone()).or_default() += 1;
-    }
-    let merge = |mut told: Told| {
-        if told.weight >= PROOF {
-            return Some(told);
-        }
-        let times = std::mem::take(times.get_mut(&told.text)?);
-        if times > 1 {
-            told.text = format!("{} ({times} times)", told.text);
-        }
-        (times > 0).then_some(told)
-    };
-    told.into_iter().filter_map(merge).collect()
-}
-
-/// Of equal events the later are nearer to the violation.
-fn heaviest(told: Vec<Told>, count: usize) -> Vec<Told> {
-    let mut order: Vec<usize> = (0..told.len()).collect();
-    order.sort_by_key(|&i| std::cmp::Reverse((told[i].weight, told[i].at)));
-    let kept: BTreeSet<usize> = order.into_iter().take(count).collect();
-    let kept = told.into_iter().enumerate().filter(|(i, _)| kept.contains(i));
-    kept.map(|(_, told)| told).collect()
-}
-
-fn told_event(
+fn event_clue(
     event: &Event<String>,
     named: &Named,
     names: &BTreeMap<String, String>,
@@ -187,9 +133,8 @@ fn told_event(
             Some((Some(*member), 2, format!("m{} {how}", member + 1)))
         }
         Event::PowerLoss { member, bytes, names, .. } if bytes + names > 0 => {
-            let plural = |n: u64| if n == 1 { "" } else { "s" };
             let lost = [(*bytes, "byte"), (*names, "file name")].into_iter().filter(|&(n, _)| n > 0);
-            let lost = lost.map(|(n, what)| format!("{n} {what}{}", plural(n)));
+            let lost = lost.map(|(n, what)| count(n as usize, what));
             let lost = lost.collect::<Vec<_>>().join(" and ");
             Some((Some(*member), 5, format!("m{} loses {lost} that were not synced", member + 1)))
         }
@@ -203,7 +148,7 @@ fn told_event(
             Some((Some(*member), 5, format!("m{} fails to sync", member + 1)))
         }
         Event::Note { member, line } => {
-            let note = line.split_once(' ').map_or(line.as_str(), |(_, note)| note);
+            let note = phrases::note(line);
             let (_, weight) = NOTES.iter().find(|(beginning, _)| note.starts_with(beginning))?;
             let weight = weight + if carries_named(note, named) { OF_NAMED_NUMBER } else { 0 };
             let text = match leases::expired(note) {
@@ -219,7 +164,7 @@ fn told_event(
 }
 
 /// The streams of a named watcher, its last replies and those with named revisions, up to the violation.
-fn told_watcher(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Told> {
+fn watcher_clues(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Clue> {
     if !named.watchers.contains(&watcher.number) {
         return Vec::new();
     }
@@ -230,7 +175,7 @@ fn told_watcher(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Told
             revision => format!("revision {revision} on"),
         };
         let text = format!("{name} watches at m{} from {from}", stream.member + 1);
-        Told { at: stream.at, weight: LINK, text }
+        Clue { at: stream.at, weight: LINK, text }
     });
     let replies = watcher.streams.iter().flat_map(|stream| &stream.replies);
     let replies: Vec<&Reply> = replies.filter(|reply| reply.at <= violation_ns).collect();
@@ -245,8 +190,8 @@ fn told_watcher(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Told
             (false, Some(first), _) => format!("receives revision {first}"),
             (false, None, _) => format!("receives progress at revision {}", reply.revision),
         };
-        let is_told = i >= last || reply.cancelled || !revisions.is_disjoint(&named.revisions);
-        is_told.then(|| Told { at: reply.at, weight: PROOF, text: format!("{name} {what}") })
+        let is_shown = i >= last || reply.cancelled || !revisions.is_disjoint(&named.revisions);
+        is_shown.then(|| Clue { at: reply.at, weight: PROOF, text: format!("{name} {what}") })
     });
     opened.chain(heard).collect()
 }
@@ -254,7 +199,7 @@ fn told_watcher(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Told
 /// How many replies to show of a watcher, besides those of named revisions.
 const LAST_REPLIES: usize = 2;
 
-fn told_call(call: &Call, named: &Named) -> Option<Told> {
+fn call_clue(call: &Call, named: &Named) -> Option<Clue> {
     let request = &call.operation.request;
     let made = call.point.map(|point| point.revision).or_else(|| revision(call));
     let is_write = is_write(request);
@@ -274,7 +219,7 @@ fn told_call(call: &Call, named: &Named) -> Option<Told> {
     } else if lease(request).is_some_and(|lease| named.leases.contains(&lease)) {
         let is_of_lease = matches!(request, Request::LeaseGrant { .. } | Request::LeaseRevoke { .. });
         match named.breaks_lease {
-            true if is_grant(call, named) => ORIGIN,
+            true if named.is_granted_by(call) => ORIGIN,
             true if !is_of_lease && !named.breaks_lease_keys => 3,
             _ => LINK,
         }
@@ -283,70 +228,7 @@ fn told_call(call: &Call, named: &Named) -> Option<Told> {
     } else {
         return None;
     };
-    Some(Told { at: call.ret.unwrap_or(call.call), weight, text: call_text(call) })
-}
-
-/// Whether the call granted a lease that the violation names.
-pub fn is_grant(call: &Call, named: &Named) -> bool {
-    call.result == CallResult::Ok
-        && matches!(&call.operation.request, Request::LeaseGrant { id, .. } if named.leases.contains(id))
-}
-
-/// `#27 c1 at m2: get k3 → ok revision=41 (after 3.1 ms)`.
-pub fn call_text(call: &Call) -> String {
-    let member = call.member.map_or(String::new(), |member| format!(" at m{}", member + 1));
-    let (answer, took) = match call.ret {
-        Some(ret) => {
-            (call.response.as_str(), format!(" (after {})", milliseconds(ret.saturating_sub(call.call))))
-        }
-        None => ("no answer", String::new()),
-    };
-    // Nested transactions can be very long.
-    let request = shortened(&call.request, 100);
-    let text = format!("#{} {}{member}: {request} → {answer}{took}", call.id, client(call));
-    without_padding(&text)
-}
-
-pub fn shortened(text: &str, chars_max: usize) -> String {
-    match text.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{} …", &text[..end]),
-        None => text.to_owned(),
-    }
-}
-
-/// Large values are padded with dots.
-pub fn without_padding(text: &str) -> String {
-    let mut text = text.to_owned();
-    while let Some(at) = text.find("....") {
-        let dots = text[at..].bytes().take_while(|&byte| byte == b'.').count();
-        text.replace_range(at..at + dots, "…");
-    }
-    text
-}
-
-pub fn client(call: &Call) -> String {
-    if call.client >= READER { "the checker".to_owned() } else { format!("c{}", call.client) }
-}
-
-pub fn revision(call: &Call) -> Option<i64> {
-    (call.result == CallResult::Ok).then(|| call.operation.response().map(Response::revision)).flatten()
-}
-
-pub fn is_write(request: &Request) -> bool {
-    match request {
-        Request::Put(_) | Request::Delete(_) | Request::LeaseRevoke { .. } => true,
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(is_write),
-        _ => false,
-    }
-}
-
-fn lease(request: &Request) -> Option<i64> {
-    match request {
-        Request::Put(put) => Some(put.lease).filter(|&lease| lease != 0),
-        Request::LeaseGrant { id, .. } | Request::LeaseRevoke { id } => Some(*id),
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).find_map(lease),
-        _ => None,
-    }
+    Some(Clue { at: call.ret.unwrap_or(call.call), weight, text: call_text(call) })
 }
 
 /// Whether a note such as `became leader term=5` has a number of the violation.
@@ -361,52 +243,6 @@ fn carries_named(note: &str, named: &Named) -> bool {
             _ => false,
         }
     })
-}
-
-/// The names of members by the ids that they boot with.
-pub fn member_names(recording: &Recording) -> BTreeMap<String, String> {
-    let booted = recording.events.iter().filter_map(|kept| {
-        let Event::Note { member, line } = &kept.event else { return None };
-        let (_, rest) = line.split_once("booted member=")?;
-        Some((rest.split(' ').next()?.to_owned(), format!("m{}", member + 1)))
-    });
-    booted.collect()
-}
-
-/// Replaces the ids of members by their names.
-pub fn with_names(text: &str, names: &BTreeMap<String, String>) -> String {
-    let mut out = String::new();
-    let mut word = String::new();
-    for c in text.chars().chain(['\0']) {
-        if c.is_alphanumeric() {
-            word.push(c);
-            continue;
-        }
-        out.push_str(names.get(&word).unwrap_or(&word));
-        word.clear();
-        out.extend(Some(c).filter(|&c| c != '\0'));
-    }
-    out
-}
-
-/// Long lists of numbers, such as the times of a restart storm, without their end.
-pub fn brief(text: &str) -> String {
-    const NUMBERS_MAX: usize = 3;
-    let mut words: Vec<&str> = Vec::new();
-    let mut numbers = 0;
-    for word in text.split(' ') {
-        numbers = if word.parse::<u64>().is_ok() { numbers + 1 } else { 0 };
-        match numbers.cmp(&(NUMBERS_MAX + 1)) {
-            std::cmp::Ordering::Less => words.push(word),
-            std::cmp::Ordering::Equal => words.push("…"),
-            std::cmp::Ordering::Greater => {}
-        }
-    }
-    words.join(" ")
-}
-
-pub fn milliseconds(ns: u64) -> String {
-    format!("{:.1} ms", ns as f64 / 1e6)
 }
 
 #[cfg(test)]

@@ -1,21 +1,24 @@
 use super::*;
 use crate::{
-    report::explain::samples::{MS, call, note, stale_read},
+    report::explain::{
+        clue::{heaviest, split},
+        samples::{MS, call, note, stale_read},
+    },
     run::recording::{Fault, RecordedVerdict},
 };
 use detcd_jepsen_like::history::PutRequest;
 use detcd_proto::raftpb::MessageType;
 use detcd_runtime_sim::Recorded;
 
-fn texts(told: &[Told]) -> Vec<&str> {
-    told.iter().map(|told| &told.text[..]).collect()
+fn texts(clues: &[Clue]) -> Vec<&str> {
+    clues.iter().map(|clue| &clue.text[..]).collect()
 }
 
 #[test]
 fn the_write_the_leader_change_and_the_read_come_first() {
     let recording = stale_read();
-    let told = events(&recording, &Named::by(&recording), &Relevance::default());
-    let (steps, others) = split(told, 10);
+    let clues = events(&recording, &Named::by(&recording), &Relevance::default());
+    let (steps, others) = split(clues, 10);
     assert_eq!(
         texts(&steps),
         [
@@ -79,10 +82,10 @@ fn an_invariant_is_explained_by_the_last_steps_of_the_members_it_names() {
 
 #[test]
 fn the_heaviest_are_kept_in_the_order_of_time() {
-    let told = |at, weight| Told { at, weight, text: String::new() };
-    let all = vec![told(1, 5), told(2, 1), told(3, 5), told(4, 3), told(5, 1)];
-    assert_eq!(heaviest(all.clone(), 3), [told(1, 5), told(3, 5), told(4, 3)]);
-    assert_eq!(heaviest(all, 4), [told(1, 5), told(3, 5), told(4, 3), told(5, 1)]);
+    let clue = |at, weight| Clue { at, weight, text: String::new() };
+    let all = vec![clue(1, 5), clue(2, 1), clue(3, 5), clue(4, 3), clue(5, 1)];
+    assert_eq!(heaviest(all.clone(), 3), [clue(1, 5), clue(3, 5), clue(4, 3)]);
+    assert_eq!(heaviest(all, 4), [clue(1, 5), clue(3, 5), clue(4, 3), clue(5, 1)]);
 }
 
 #[test]
@@ -131,7 +134,7 @@ fn writes_with_a_lease_belong_to_violations_about_its_keys() {
     for (checker, is_step) in [("lease-late", false), ("lease-keys", true)] {
         recording.verdict.checker = checker.into();
         let (steps, _) = split(events(&recording, &Named::by(&recording), &Relevance::default()), 10);
-        assert_eq!(steps.iter().any(|told| told.text.contains("put k=a")), is_step, "{checker}: {steps:?}");
+        assert_eq!(steps.iter().any(|clue| clue.text.contains("put k=a")), is_step, "{checker}: {steps:?}");
     }
 }
 
@@ -172,8 +175,8 @@ fn a_trigger_that_hits_a_named_member_is_told_of_that_one() {
     let recording = Recording { faults: vec![fault(160, 0), fault(170, 1), fault(180, 0)], ..stale_read() };
     let relevance = Relevance::from([Some(true); 3]);
     let (steps, others) = split(events(&recording, &Named::by(&recording), &relevance), 10);
-    let faults = |told: &[Told]| {
-        let mut faults: Vec<String> = told.iter().map(|told| told.text.clone()).collect();
+    let faults = |clues: &[Clue]| {
+        let mut faults: Vec<String> = clues.iter().map(|clue| clue.text.clone()).collect();
         faults.retain(|text| text.starts_with("fault"));
         faults
     };

@@ -1,6 +1,6 @@
 //! The last steps before a violation that no request tells of.
 use super::{
-    events::{PROOF, Told},
+    clue::{Clue, PROOF},
     named::Named,
 };
 use detcd_proto::raftpb::MessageType;
@@ -8,7 +8,7 @@ use detcd_runtime_sim::{Event, Recorded, event::kind_name};
 
 /// The last `count` messages and writes of the named members before an invariant was broken, and the message that broke
 /// it.
-pub fn steps(events: &[Recorded], violation: usize, named: &Named, count: usize) -> Vec<Told> {
+pub fn steps(events: &[Recorded], violation: usize, named: &Named, count: usize) -> Vec<Clue> {
     let of_named = |event: &Event<String>| match event {
         Event::Send { from, .. } => named.members.contains(from),
         Event::Deliver { to, .. } => named.members.contains(to),
@@ -30,7 +30,7 @@ pub fn steps(events: &[Recorded], violation: usize, named: &Named, count: usize)
             && matches!(kept.event, Event::Send { from, .. } if named.members.contains(&from))
     });
     steps.extend(breaks);
-    steps.iter().map(|kept| Told { at: kept.at, weight: PROOF, text: step(&kept.event) }).collect()
+    steps.iter().map(|kept| Clue { at: kept.at, weight: PROOF, text: step(&kept.event) }).collect()
 }
 
 /// Messages that neither write to a log nor elect a leader.
@@ -51,13 +51,13 @@ const READS: [&str; 2] = ["open", "list"];
 
 /// The last entries that reached each named member, and the last that were lost on the way: a member that lags waits
 /// for them.
-pub fn messages<'a>(before: &'a [Recorded], named: &'a Named) -> impl Iterator<Item = Told> + 'a {
+pub fn messages<'a>(before: &'a [Recorded], named: &'a Named) -> impl Iterator<Item = Clue> + 'a {
     let append = i32::from(MessageType::MsgApp);
     named.members.iter().flat_map(move |&member| {
         let reached = before.iter().rev().find_map(|kept| match kept.event {
             Event::Deliver { from, to, kind, .. } if to == member && kind == append => {
                 let text = format!("the last entries reach m{} (MsgApp from m{})", member + 1, from + 1);
-                Some(Told { at: kept.at, weight: PROOF, text })
+                Some(Clue { at: kept.at, weight: PROOF, text })
             }
             _ => None,
         });
@@ -67,7 +67,7 @@ pub fn messages<'a>(before: &'a [Recorded], named: &'a Named) -> impl Iterator<I
             {
                 let text =
                     format!("the last MsgApp from m{} to m{} that does not arrive ({why})", from + 1, to + 1);
-                Some(Told { at: pair[1].at, weight: PROOF, text })
+                Some(Clue { at: pair[1].at, weight: PROOF, text })
             }
             _ => None,
         });

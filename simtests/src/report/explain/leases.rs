@@ -1,6 +1,6 @@
 //! Renewals and ends of leases. The history does not have them, only the transcript.
 use super::{
-    events::{CAUSE, Told},
+    clue::{CAUSE, Clue},
     named::Named,
 };
 use detcd_runtime_sim::{Event, Recorded};
@@ -8,18 +8,18 @@ use detcd_runtime_sim::{Event, Recorded};
 /// How many renewals of each lease to show. The last ones decide when it has to end.
 const LAST_RENEWALS: usize = 3;
 
-pub fn renewals(before: &[Recorded], named: &Named) -> Vec<Told> {
+pub fn renewals(before: &[Recorded], named: &Named) -> Vec<Clue> {
     named.leases.iter().flat_map(|&lease| renewals_of(before, lease)).collect()
 }
 
-fn renewals_of(before: &[Recorded], lease: i64) -> Vec<Told> {
+fn renewals_of(before: &[Recorded], lease: i64) -> Vec<Clue> {
     let request = format!("{KEEP_ALIVE}{lease}");
     let asked = before.iter().enumerate().rev().filter_map(|(i, kept)| {
         let Event::Client { client, line } = &kept.event else { return None };
         let member = line.strip_prefix("> ")?.strip_suffix(request.as_str())?;
         let answer = answer(before, i, *client).map_or(String::new(), |answer| format!(" → {answer}"));
         let text = format!("c{client} asks {member} to renew lease {lease}{answer}");
-        Some(Told { at: kept.at, weight: CAUSE, text })
+        Some(Clue { at: kept.at, weight: CAUSE, text })
     });
     asked.take(LAST_RENEWALS).collect()
 }
@@ -63,7 +63,7 @@ mod tests {
         let events = lines.iter().map(|&line| Event::Client { client: 3, line: line.to_owned() });
         let events: Vec<Recorded> = events.map(|event| Recorded { at: MS, event }).collect();
         let named = Named { leases: [7].into(), ..Named::default() };
-        renewals(&events, &named).into_iter().map(|told| told.text).collect()
+        renewals(&events, &named).into_iter().map(|clue| clue.text).collect()
     }
 
     #[test]

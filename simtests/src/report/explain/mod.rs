@@ -1,32 +1,28 @@
 //! Explains a failure, so that its first lines lead to the cause: the verdict, the steps to it, the faults that it needs,
 //! and what else happened to the members, terms, keys, revisions and leases that the verdict names.
+mod calls;
 mod causes;
+mod clue;
 mod events;
 mod last;
 mod leases;
 mod named;
 mod needed;
+mod phrases;
 mod reads;
 mod sentence;
 mod text;
 mod words;
+
+pub use text::Detail;
 
 use crate::{
     plan::Plan,
     run::{recording::Recording, trials::Trials},
 };
 use named::Named;
-use needed::{Needed, Relevance};
+use needed::Relevance;
 use text::Explanation;
-
-/// How much to tell.
-#[derive(Clone, Copy, Debug)]
-pub struct Detail {
-    /// The number of events that only concern what the verdict names.
-    pub events: usize,
-    /// Tell of what the failure does not need, too.
-    pub everything: bool,
-}
 
 /// Explains the failure of `plan`, which `recording` shows. `trials` ends the search for what it needs.
 pub fn explain<'a>(
@@ -38,7 +34,7 @@ pub fn explain<'a>(
     let needed = (!trials.is_over()).then(|| needed::search(plan, recording.verdict.at, trials));
     let relevance = Relevance::of(plan, recording, needed.as_ref());
     let events = events::events(recording, &Named::by(recording), &relevance);
-    let (steps, others) = events::split(events, detail.events);
+    let (steps, others) = clue::split(events, detail.events);
     Explanation { plan, recording, needed, steps, others, detail }
 }
 
@@ -48,8 +44,8 @@ pub fn in_short(recording: &Recording) -> (String, Vec<(u64, String)>) {
         return (String::new(), Vec::new());
     }
     let events = events::events(recording, &Named::by(recording), &Relevance::default());
-    let (steps, _) = events::split(events, STEPS_IN_SHORT);
-    (sentence::sentence(recording), steps.into_iter().map(|told| (told.at, told.text)).collect())
+    let (steps, _) = clue::split(events, STEPS_IN_SHORT);
+    (sentence::sentence(recording), steps.into_iter().map(|clue| (clue.at, clue.text)).collect())
 }
 
 const STEPS_IN_SHORT: usize = 12;

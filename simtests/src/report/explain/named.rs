@@ -1,6 +1,6 @@
 //! The members, terms, revisions and so on that a violation names.
-use super::{events::revision, sentence::missed_by};
-use crate::run::recording::{Call, Evidence, Recording};
+use super::calls::{impossible, keys, missed_by, revision};
+use crate::run::recording::{Call, CallResult, Evidence, Recording};
 use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::Slot;
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ impl Named {
             named.keys.extend(keys(&call.operation.request));
             named.members.extend(call.member);
         }
-        let stale = recording.calls.iter().find(|call| call.evidence == Evidence::Impossible);
+        let stale = impossible(recording);
         let missed = stale.and_then(|read| missed_by(read, revision(read)?, &recording.calls));
         if let Some(write) = missed {
             // The write that a stale read missed says more than those that it saw.
@@ -47,6 +47,12 @@ impl Named {
             named.revisions = write.point.map(|point| point.revision).into_iter().collect();
         }
         named
+    }
+
+    /// Whether the call granted one of the named leases.
+    pub fn is_granted_by(&self, call: &Call) -> bool {
+        call.result == CallResult::Ok
+            && matches!(&call.operation.request, Request::LeaseGrant { id, .. } if self.leases.contains(id))
     }
 
     pub fn in_text(text: &str) -> Named {
@@ -88,24 +94,6 @@ impl Named {
             "watcher" => self.watchers.extend(usize::try_from(number)),
             _ => {}
         }
-    }
-}
-
-/// The keys that a request names, without those of ranges.
-pub fn keys(request: &Request) -> BTreeSet<Vec<u8>> {
-    match request {
-        Request::Put(put) => [put.key.clone()].into(),
-        Request::Range(range) if range.range_end.is_empty() => [range.key.clone()].into(),
-        Request::Delete(delete) if delete.range_end.is_empty() => [delete.key.clone()].into(),
-        Request::Txn(txn) => {
-            let compared = txn.compares.iter().map(|compare| compare.key.clone());
-            txn.success.iter().chain(&txn.failure).flat_map(keys).chain(compared).collect()
-        }
-        Request::Range(_)
-        | Request::Delete(_)
-        | Request::Compact { .. }
-        | Request::LeaseGrant { .. }
-        | Request::LeaseRevoke { .. } => BTreeSet::new(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Which parts of a plan a failure needs: the plan runs again without them.
 use super::{
-    events::{brief, milliseconds},
+    phrases::{brief, milliseconds, relative},
     words,
 };
 use crate::{
@@ -213,11 +213,6 @@ pub fn phrase(plan: &Plan, part: Part, at: u64) -> String {
         Part::Leaving(slot) => format!("m{} fails permanently at the end", slot + 1),
         Part::FinalFault => "the last leader fails at the end".into(),
     }
-}
-
-/// A time before or after the violation.
-pub fn relative(ns: u64, at: u64) -> String {
-    format!("{:+.1} ms", (ns as f64 - at as f64) / 1e6)
 }
 
 #[cfg(test)]

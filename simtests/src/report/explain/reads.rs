@@ -1,6 +1,6 @@
 //! On whose word a read was answered. A member needs a read index that it asked a leader for after the read was sent, and
 //! a leader needs others that have confirmed since then that it leads.
-use super::events::{is_write, milliseconds};
+use super::{calls::is_write, phrases::milliseconds};
 use crate::run::recording::{
     Call, Recording,
     derive::{self, Role},

@@ -1,8 +1,9 @@
 //! The verdict in one sentence.
-use super::events::{
-    client, is_write, member_names, milliseconds, revision, shortened, with_names, without_padding,
+use super::{
+    calls::{at_member, client, impossible, missed_by, revision},
+    phrases::{member_names, milliseconds, shortened, with_names, without_padding},
 };
-use crate::run::recording::{Call, Evidence, Recording};
+use crate::run::recording::{Call, Recording};
 
 /// Some verdicts hold whole requests, or advice for operators.
 const CHARS_MAX: usize = 400;
@@ -16,35 +17,24 @@ pub fn sentence(recording: &Recording) -> String {
 }
 
 fn missed_write(recording: &Recording) -> Option<String> {
-    let read = recording.calls.iter().find(|call| call.evidence == Evidence::Impossible)?;
+    let read = impossible(recording)?;
     let seen = revision(read)?;
     let write = missed_by(read, seen, &recording.calls)?;
     let before = milliseconds(read.call.saturating_sub(write.ret?));
     let request = |call: &Call| without_padding(&call.request);
-    let at = |call: &Call| call.member.map_or(String::new(), |member| format!(" at m{}", member + 1));
+
     Some(format!(
         "#{} ({} of {}{}) was answered from revision {seen}, although #{} ({}{}) had been acknowledged with revision {} \
          {before} before it was sent",
         read.id,
         request(read),
         client(read),
-        at(read),
+        at_member(read),
         write.id,
         request(write),
-        at(write),
+        at_member(write),
         write.point?.revision,
     ))
-}
-
-/// The first write that had been acknowledged before `read` was sent, and is above the revision of its answer.
-pub fn missed_by<'a>(read: &Call, seen: i64, calls: &'a [Call]) -> Option<&'a Call> {
-    let is_missed = |call: &&Call| {
-        is_write(&call.operation.request)
-            && revision(call).is_some()
-            && call.ret.is_some_and(|ret| ret < read.call)
-            && call.point.is_some_and(|point| point.revision > seen)
-    };
-    calls.iter().filter(is_missed).min_by_key(|call| call.point.map(|point| point.revision))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! An explanation as text. The verdict and its cause come first, in lines of at most a hundred characters.
 use super::{
-    Detail, Needed,
-    events::Told,
-    needed::{SEEDS, kind, member_hit, phrase, relative},
+    clue::Clue,
+    needed::{Needed, SEEDS, kind, member_hit, phrase},
+    phrases::{count, relative},
     sentence::sentence,
     words,
 };
@@ -20,14 +20,23 @@ use std::{collections::BTreeMap, fmt};
 
 const WIDTH: usize = 100;
 
+/// How much to tell.
+#[derive(Clone, Copy, Debug)]
+pub struct Detail {
+    /// The number of events that only concern what the verdict names.
+    pub events: usize,
+    /// Tell of what the failure does not need, too.
+    pub everything: bool,
+}
+
 pub struct Explanation<'a> {
     pub(super) plan: &'a Plan,
     pub(super) recording: &'a Recording,
     /// None if nothing was searched for.
     pub(super) needed: Option<Needed>,
     /// The violation itself, and what led to it.
-    pub(super) steps: Vec<Told>,
-    pub(super) others: Vec<Told>,
+    pub(super) steps: Vec<Clue>,
+    pub(super) others: Vec<Clue>,
     pub(super) detail: Detail,
 }
 
@@ -57,10 +66,10 @@ impl fmt::Display for Explanation<'_> {
 }
 
 impl Explanation<'_> {
-    fn show_events(&self, f: &mut fmt::Formatter<'_>, events: &[Told]) -> fmt::Result {
-        for told in events {
-            let at = relative(told.at, self.recording.verdict.at);
-            wrapped(f, &format!("{at:>12}  "), "                ", &told.text)?;
+    fn show_events(&self, f: &mut fmt::Formatter<'_>, events: &[Clue]) -> fmt::Result {
+        for clue in events {
+            let at = relative(clue.at, self.recording.verdict.at);
+            wrapped(f, &format!("{at:>12}  "), "                ", &clue.text)?;
         }
         Ok(())
     }
@@ -171,10 +180,6 @@ impl Explanation<'_> {
         );
         wrapped(f, "Settings: ", "  ", &text)
     }
-}
-
-fn count(n: usize, what: &str) -> String {
-    format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
 /// Writes a paragraph whose later lines are indented.

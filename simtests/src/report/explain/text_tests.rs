@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     report::explain::{
-        events,
+        clue, events,
         named::Named,
         needed::{Need, Relevance},
         samples::stale_read,
@@ -12,8 +12,8 @@ use crate::{
 #[test]
 fn the_first_lines_lead_to_the_cause() {
     let (plan, recording) = (crate::run::plan(1, Options::default()), stale_read());
-    let told = events::events(&recording, &Named::by(&recording), &Relevance::default());
-    let (steps, others) = events::split(told, 10);
+    let clues = events::events(&recording, &Named::by(&recording), &Relevance::default());
+    let (steps, others) = clue::split(clues, 10);
     let needed = Needed {
         needs: vec![Need { part: Part::Client(1), failures: Some(0) }],
         superfluous: vec![Part::Client(0), Part::Client(2)],

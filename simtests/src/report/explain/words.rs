@@ -1,5 +1,5 @@
 //! Triggered faults in plain words. Transcripts, plans and saved failures keep the names of the code.
-use super::{events::milliseconds, needed::relative};
+use super::phrases::{milliseconds, relative};
 use crate::{
     run::recording::{Fault, Recording},
     world::nemesis::{Action, Moment, SecondStep, TriggeredFault},

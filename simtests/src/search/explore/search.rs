@@ -1,5 +1,8 @@
 //! Chooses the next run: a new seed, or a branch of an earlier run at a situation that few runs reached.
-use super::{Scout, Sighting, features::combinations};
+use super::{
+    features::combinations,
+    scout::{Scout, Sighting},
+};
 use crate::{
     plan::{
         Plan,

@@ -1,5 +1,5 @@
 //! Plays the files of one member in their order, up to a moment, the first difference or the end.
-use super::folder::Folder;
+use super::{events::Events, folder::Folder, rules::Rules};
 use detcd_core::Moment;
 use detcd_driver::recorder::{Difference, Head, Played, Player, Turn};
 use std::{
@@ -12,7 +12,7 @@ use std::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stop {
     #[default]
-    End,
+    Never,
     /// Behind the turn of this number in the member's last life.
     Turn(u64),
     /// Before the first turn after this time, in nanoseconds since 1970.
@@ -25,18 +25,17 @@ impl Stop {
     }
 }
 
-/// Observes a replay. Times are nanoseconds since 1970 by the member's clock.
-pub trait See {
-    /// A file begins; `continues`: it follows the turn before.
-    fn begins(&mut self, player: &Player, continues: bool);
-    fn takes(&mut self, at: u64, player: &Player, turn: &Turn);
-    fn decided(&mut self, at: u64, player: &Player, played: &Played);
+/// The two observers of a replay. They get times in nanoseconds since 1970, by the member's clock.
+pub struct Observers<'a> {
+    pub events: &'a mut Events,
+    pub rules: &'a mut Rules,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
-    /// The end of the recording.
-    End,
+/// The reason why a replay ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Ending {
+    #[default]
+    Complete,
     /// The last record is not whole, as after a power failure.
     Torn,
     Stopped,
@@ -53,8 +52,8 @@ pub enum End {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Summary {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplaySummary {
     pub turns: u64,
     pub lives: u64,
     /// Turns are missing between two files.
@@ -62,7 +61,7 @@ pub struct Summary {
     /// Files whose state is not whole.
     pub short: u64,
     pub states_compared: u64,
-    pub end: End,
+    pub end: Ending,
     /// The time of the last turn.
     pub at: u64,
 }
@@ -83,7 +82,7 @@ pub struct Replay<'a> {
     turn: Option<(u64, Turn)>,
     /// The results of the last turn.
     pub last: Option<Played>,
-    pub summary: Summary,
+    pub summary: ReplaySummary,
     /// Sums of states compared in earlier lives.
     compared_before: u64,
     is_over: bool,
@@ -98,27 +97,19 @@ impl<'a> Replay<'a> {
             player: None,
             turn: None,
             last: None,
-            summary: Summary {
-                turns: 0,
-                lives: 0,
-                gaps: 0,
-                short: 0,
-                states_compared: 0,
-                end: End::End,
-                at: 0,
-            },
+            summary: ReplaySummary::default(),
             compared_before: 0,
             is_over: false,
         }
     }
 
-    fn end(&mut self, end: End) {
+    fn end(&mut self, end: Ending) {
         self.summary.end = end;
         self.is_over = true;
     }
 
     /// The time of the next turn, or none at the end.
-    pub fn next_turn(&mut self, see: &mut dyn See) -> Result<Option<u64>, String> {
+    pub fn next_turn(&mut self, observers: &mut Observers<'_>) -> Result<Option<u64>, String> {
         while !self.is_over && self.turn.is_none() {
             let turn = match &mut self.player {
                 Some(player) => {
@@ -128,22 +119,22 @@ impl<'a> Replay<'a> {
                 None => None,
             };
             match turn {
-                Some((at, _)) if self.stop.is_before(at) => self.end(End::Stopped),
+                Some((at, _)) if self.stop.is_before(at) => self.end(Ending::Stopped),
                 Some(turn) => self.turn = Some(turn),
-                None => self.next_file(see)?,
+                None => self.next_file(observers)?,
             }
         }
         Ok(self.turn.as_ref().map(|(at, _)| *at))
     }
 
-    fn next_file(&mut self, see: &mut dyn See) -> Result<(), String> {
+    fn next_file(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
         let is_torn = self.player.as_ref().is_some_and(Player::is_torn);
         let Some((path, head)) = self.files.next() else {
-            self.end(if is_torn { End::Torn } else { End::End });
+            self.end(if is_torn { Ending::Torn } else { Ending::Complete });
             return Ok(());
         };
         if self.stop.is_before(head.wall_ns) {
-            self.end(End::Stopped);
+            self.end(Ending::Stopped);
             return Ok(());
         }
         let Some(group) = Folder::group(path)? else {
@@ -152,10 +143,8 @@ impl<'a> Replay<'a> {
         };
         let turn = group.head.turn;
         if let Some(player) = self.player.as_mut().filter(|player| player.is_followed_by(&group.head)) {
-            let difference = player.follow(group);
-            see.begins(player, true);
-            if let Some(difference) = difference {
-                self.end(End::Differs { turn, differences: vec![difference] });
+            if let Some(difference) = player.follow(group) {
+                self.end(Ending::Differs { turn, differences: vec![difference] });
             }
             return Ok(());
         }
@@ -163,16 +152,19 @@ impl<'a> Replay<'a> {
         self.summary.gaps += u64::from(is_same_life);
         self.summary.lives += u64::from(!is_same_life);
         self.compared_before = self.summary.states_compared;
-        see.begins(self.player.insert(Player::new(group)), false);
+        let player = self.player.insert(Player::new(group));
+        observers.events.on_start(player);
+        observers.rules.on_start(player);
         Ok(())
     }
 
     /// Plays the turn that [`Replay::next_turn`] has found.
-    pub fn play_turn(&mut self, see: &mut dyn See) -> Result<(), String> {
+    pub fn play_turn(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
         let (Some((at, turn)), Some(player)) = (self.turn.take(), &mut self.player) else { return Ok(()) };
         let number = turn.number;
         let is_last = self.stop == Stop::Turn(number) && Some(player.head().life) == self.last_life;
-        see.takes(at, player, &turn);
+        observers.events.on_inputs(at, player, &turn);
+        observers.rules.on_inputs(player, &turn);
         self.summary.turns += 1;
         self.summary.at = at;
         let played = match catch_unwind(AssertUnwindSafe(|| player.play(turn))) {
@@ -180,18 +172,19 @@ impl<'a> Replay<'a> {
             Err(panic) => {
                 let is_recorded = !player.has_outputs();
                 self.player = None;
-                self.end(End::Panics { turn: number, text: panic_text(&*panic), is_recorded });
+                self.end(Ending::Panics { turn: number, text: panic_text(&*panic), is_recorded });
                 return Ok(());
             }
         };
         self.summary.states_compared = self.compared_before + player.states_compared();
-        see.decided(at, player, &played);
+        observers.events.on_effects(at, player, &played);
+        observers.rules.on_effects(at, player, &played);
         let differences = played.differences.clone();
         self.last = Some(played);
         if !differences.is_empty() {
-            self.end(End::Differs { turn: number, differences });
+            self.end(Ending::Differs { turn: number, differences });
         } else if is_last {
-            self.end(End::Stopped);
+            self.end(Ending::Stopped);
         }
         Ok(())
     }

@@ -1,0 +1,60 @@
+//! Clues: events that help to explain a failure. Each has a weight, and the heaviest are shown.
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An event as a line of text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Clue {
+    pub at: u64,
+    pub weight: u32,
+    pub text: String,
+}
+
+/// From this weight on, an event belongs to the violation itself.
+pub const PROOF: u32 = 20;
+/// A leader change or a fault between the proofs is shown with them.
+pub const LINK: u32 = 10;
+/// The grant of a lease that breaks a rule.
+pub const ORIGIN: u32 = PROOF - 1;
+/// An event that violations of this kind depend on. The steps begin with the first of these.
+pub const CAUSE: u32 = ORIGIN - 1;
+/// A fault that the failure needs. It does not displace a cause.
+pub const NEEDED: u32 = 15;
+/// A fault of which that is not known.
+pub const PERHAPS_NEEDED: u32 = 6;
+
+/// Splits off the events that belong to the violation: the proofs, the causes, the faults that it needs, and what links
+/// them. Both parts hold at most `count` events, the heaviest, in the order of time.
+pub fn split(clues: Vec<Clue>, count: usize) -> (Vec<Clue>, Vec<Clue>) {
+    let first = clues.iter().find(|clue| clue.weight >= CAUSE).map_or(u64::MAX, |clue| clue.at);
+    let (steps, others) =
+        clues.into_iter().partition(|clue| clue.weight >= NEEDED || clue.weight >= LINK && clue.at >= first);
+    (heaviest(merged(steps), count), heaviest(merged(others), count))
+}
+
+/// Tells repeated events once, with their number. The order of the last steps matters, so these stay.
+fn merged(clues: Vec<Clue>) -> Vec<Clue> {
+    let mut times: BTreeMap<String, usize> = BTreeMap::new();
+    for clue in &clues {
+        *times.entry(clue.text.clone()).or_default() += 1;
+    }
+    let merge = |mut clue: Clue| {
+        if clue.weight >= PROOF {
+            return Some(clue);
+        }
+        let times = std::mem::take(times.get_mut(&clue.text)?);
+        if times > 1 {
+            clue.text = format!("{} ({times} times)", clue.text);
+        }
+        (times > 0).then_some(clue)
+    };
+    clues.into_iter().filter_map(merge).collect()
+}
+
+/// Of equal events the later are nearer to the violation.
+pub(super) fn heaviest(clues: Vec<Clue>, count: usize) -> Vec<Clue> {
+    let mut order: Vec<usize> = (0..clues.len()).collect();
+    order.sort_by_key(|&i| std::cmp::Reverse((clues[i].weight, clues[i].at)));
+    let kept: BTreeSet<usize> = order.into_iter().take(count).collect();
+    let kept = clues.into_iter().enumerate().filter(|(i, _)| kept.contains(i));
+    kept.map(|(_, clue)| clue).collect()
+}
