@@ -12,7 +12,7 @@ pub struct Seeds {
     pub count: u64,
 }
 
-/// `1000`, `5000..6000`, or `9c1f..+500` for 500 seeds.
+/// Parses `1000`, `5000..6000`, or `9c1f..+500` for 500 seeds.
 pub fn seeds(text: &str) -> Result<Seeds, String> {
     let number = |text: &str| text.parse::<u64>().or_else(|_| parse_seed(text));
     let seeds = match text.split_once("..") {
@@ -29,7 +29,7 @@ pub fn seeds(text: &str) -> Result<Seeds, String> {
     if seeds.count > 0 { Ok(seeds) } else { Err("there are no seeds in this range".to_string()) }
 }
 
-/// `90s`, `10m`, `1h30m`; a number alone is seconds.
+/// Parses `90s`, `10m` or `1h30m`; a number alone is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong = || "a time is written like 90s, 10m or 1h30m".to_string();
     let (mut seconds, mut digits) = (0_u64, String::new());
@@ -61,7 +61,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// One of several processes that share the seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// From 0; people count from 1.
+    /// The index counts from 0, the flag from 1.
     pub index: u64,
     pub of: u64,
 }
@@ -75,7 +75,7 @@ pub fn shard(text: &str) -> Result<Shard, String> {
     }
 }
 
-/// Returns millionths.
+/// Parses a percentage into millionths.
 pub fn percent(text: &str) -> Result<u32, String> {
     match text.trim_end_matches('%').parse::<f64>() {
         Ok(percent) if (0.0..=100.0).contains(&percent) => Ok((percent * 10_000.0).round() as u32),

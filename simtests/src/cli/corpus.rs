@@ -2,7 +2,7 @@
 use super::{
     args::{self, Form},
     exit::{self, CLEAN, Error},
-    pool::{Done, Pool, Task},
+    pool::{Pool, Task, TaskResult},
     subject::{Selected, select},
 };
 use crate::{
@@ -98,7 +98,7 @@ fn add(folder: &Path, what: &[String], description: &str, to: &str) -> Result<u8
             return Err(format!("{text}: a failure with a seeded bug does not belong into the corpus").into());
         }
         match saved {
-            // The token is enough.
+            // Without flags or a saved plan, the token repeats the run.
             Some(saved) if flags == RunFlags::default() && saved.run.is_none() => {
                 lines.push(token.to_string())
             }
@@ -130,11 +130,11 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     let mut runs: Vec<(String, Task, RunFlags)> = Vec::new();
     let mut summary = Summary::default();
     let mut add =
-        |place: String, token: Token, flags: RunFlags, run: Option<Box<SavedRun>>| -> Result<(), String> {
+        |location: String, token: Token, flags: RunFlags, run: Option<Box<SavedRun>>| -> Result<(), String> {
             let options = flags.options(token.profile, token.engine)?;
             summary.runs.insert(flags.label(token.profile, token.engine));
             let branched = || SavedRun::branched(token, options);
-            runs.push((place, Task { seed: token.seed, options, run: run.or_else(branched) }, flags));
+            runs.push((location, Task { seed: token.seed, options, run: run.or_else(branched) }, flags));
             Ok(())
         };
     if what.is_empty() {
@@ -144,8 +144,8 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
                 continue;
             }
             match entry.outdated() {
-                Some(_) => eprintln!("outdated, not run: {} (`corpus prune` drops it)", entry.place()),
-                None => add(entry.place(), entry.token, entry.flags, entry.run)?,
+                Some(_) => eprintln!("outdated, not run: {} (`corpus prune` drops it)", entry.location()),
+                None => add(entry.location(), entry.token, entry.flags, entry.run)?,
             }
         }
     } else {
@@ -159,13 +159,13 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     let mut pool = Pool::new(jobs.unwrap_or_else(args::cores).min(runs.len().max(1)))?;
     pool.keep_going = true;
 
-    let each = |done: Done| {
-        let Done { number, options, outcome, .. } = done;
+    let each = |done: TaskResult| {
+        let TaskResult { number, options, outcome, .. } = done;
         summary.add(&outcome);
-        let (place, _, flags) = &runs[number as usize];
+        let (location, _, flags) = &runs[number as usize];
         if let Some(failure) = Failure::of(&outcome, options, flags) {
             summary.add_failure(&failure);
-            eprintln!("{place}");
+            eprintln!("{location}");
             form.print_failure(&failure);
         }
         Ok(())
@@ -174,7 +174,7 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     pool.run(task, each)?;
     pool.finish(&mut summary);
     match form {
-        // Counts mean little for a handful of seeds.
+        // The counters of a full summary mean little for so few runs.
         Form::Text => println!("{} of {} runs of the corpus are clean", summary.clean(), runs.len()),
         Form::Json | Form::Junit => println!("{}", form.show(&summary)),
     }
@@ -185,7 +185,7 @@ fn prune(folder: &Path, dry_run: bool) -> Result<u8, Error> {
     let entries = corpus::read(folder)?;
     let old: Vec<&Entry> = entries.iter().filter(|entry| entry.outdated().is_some()).collect();
     for entry in &old {
-        println!("{}", entry.place());
+        println!("{}", entry.location());
     }
     let verb = if dry_run { "would be dropped" } else { "dropped" };
     println!("{} of {} runs {verb}", old.len(), entries.len());

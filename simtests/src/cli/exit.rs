@@ -4,7 +4,7 @@ use crate::{report::Summary, run::Verdict};
 pub const CLEAN: u8 = 0;
 /// A rule was broken, or an expected fault never happened.
 pub const VIOLATION: u8 = 1;
-/// The linearizability of a history is undecided, or the command is wrong.
+/// The linearizability of a history is undecided, or the usage is wrong.
 pub const UNKNOWN: u8 = 2;
 /// The simulator itself is wrong, or a replay differs.
 pub const BROKEN: u8 = 3;

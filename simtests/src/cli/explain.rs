@@ -48,12 +48,12 @@ impl Explain {
             (Verdict::Fail { checker, .. }, Some(recording)) => {
                 let mut trials = Trials::new(checker, case.options, case.choices, self.budget, self.runs);
                 let detail = Detail { events: self.last, everything: self.all };
-                let watched = stderr().is_terminal();
-                if watched {
+                let is_terminal = stderr().is_terminal();
+                if is_terminal {
                     eprint!("searching for the faults that the failure needs, up to {:?} …", self.budget);
                 }
                 let explanation = explain(&case.plan, recording, &mut trials, detail);
-                if watched {
+                if is_terminal {
                     eprint!("\r\x1b[K");
                 }
                 print!("{explanation}");

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A seed, or a saved run.
+/// A run for the pool: a seed, or a saved run.
 #[derive(Clone)]
 pub struct Task {
     pub seed: u64,
@@ -37,7 +37,7 @@ impl Task {
     }
 }
 
-pub struct Done {
+pub struct TaskResult {
     /// The number of the task, in the order in which they began.
     pub number: u64,
     pub options: Options,
@@ -51,7 +51,7 @@ pub struct Pool {
     pub keep_going: bool,
     /// No task begins after this time.
     pub time_limit: Option<Duration>,
-    /// Millionths of the seeds that are run twice.
+    /// The share of the seeds that are run twice, in millionths.
     pub verify: u32,
     began: Instant,
     interrupted: Arc<AtomicBool>,
@@ -62,7 +62,7 @@ impl Pool {
     pub fn new(jobs: usize) -> Result<Pool, String> {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
-            // Registered first: the second signal must not wait.
+            // The shutdown is registered first, so that it sees the flag only at the second signal.
             flag::register_conditional_shutdown(
                 signal,
                 i32::from(super::exit::INTERRUPTED),
@@ -92,20 +92,20 @@ impl Pool {
     pub fn run(
         &self,
         task: impl Fn(u64) -> Option<Task> + Sync,
-        each: impl FnMut(Done) -> Result<(), String>,
+        each: impl FnMut(TaskResult) -> Result<(), String>,
     ) -> Result<(), String> {
         self.run_by(task, Task::run_plan, each)
     }
 
-    /// The same, and `run` runs a task. With one job, it returns before the next task is chosen.
+    /// Like [`Pool::run`], with `run` to run a task. With one job, `run` returns before the next task is chosen.
     pub fn run_by(
         &self,
         task: impl Fn(u64) -> Option<Task> + Sync,
         run: impl Fn(&Task) -> Outcome + Sync,
-        mut each: impl FnMut(Done) -> Result<(), String>,
+        mut each: impl FnMut(TaskResult) -> Result<(), String>,
     ) -> Result<(), String> {
         let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-        let work = |done: mpsc::Sender<Done>| {
+        let work = |done: mpsc::Sender<TaskResult>| {
             while !stop.load(Ordering::Relaxed) && !self.is_interrupted() {
                 if self.time_limit.is_some_and(|limit| self.began.elapsed() >= limit) {
                     return;
@@ -119,7 +119,7 @@ impl Pool {
                 if bad && !self.keep_going {
                     stop.store(true, Ordering::Relaxed);
                 }
-                if done.send(Done { number, options: task.options, outcome, again }).is_err() {
+                if done.send(TaskResult { number, options: task.options, outcome, again }).is_err() {
                     return;
                 }
             }
@@ -135,7 +135,7 @@ impl Pool {
             for done in ended {
                 if result.is_ok() {
                     result = each(done);
-                    // Later results are dropped.
+                    // After an error, the remaining results are dropped.
                     stop.fetch_or(result.is_err(), Ordering::Relaxed);
                 }
             }
@@ -144,7 +144,7 @@ impl Pool {
     }
 }
 
-/// Whether a seed belongs to this share of all seeds. Equal in every process.
+/// Whether a seed belongs to this share of all seeds. The answer is the same in every process.
 fn is_chosen(seed: u64, millionths: u32) -> bool {
     Stir::of(&seed.to_le_bytes()) % 1_000_000 < u64::from(millionths)
 }

@@ -1,4 +1,4 @@
-//! `etcdsim replay DIR`: plays the recordings of members again.
+//! `etcdsim replay DIR`: replays the recordings of members.
 use super::exit::{BROKEN, CLEAN, Error, VIOLATION};
 use crate::{
     check::verdict::Verdict,
@@ -11,7 +11,7 @@ use detcd_driver::recorder::Head;
 use detcd_runtime_sim::Digest;
 use std::path::PathBuf;
 
-/// Lines of inputs and effects shown of one turn.
+/// Maximum number of inputs, and of effects, that are printed for one turn.
 const LINES: usize = 40;
 
 pub struct ReplayOptions<'a> {
@@ -38,20 +38,20 @@ pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     if members.len() < folders.len() || heads.iter().any(|head| head.cluster != heads[0].cluster) {
         return Err("these are not the recordings of different members of one cluster".to_owned().into());
     }
-    heads.iter().for_each(|head| introduce(head));
+    heads.iter().for_each(|head| print_head(head));
     let begun = heads.iter().map(|head| head.wall_ns).min().unwrap_or_default();
     let mut events = Events::new(begun, options.trace, folders.len() == 1);
     let incident = Incident::replay(&folders, options.stop, &mut events)?;
     for replay in &incident.replays {
         if !matches!(replay.summary.end, Ending::Complete | Ending::Torn) || incident.violation().is_some() {
-            show(replay);
+            print_state(replay);
         }
     }
     if folders.len() > 1 {
         print!("{incident}");
     }
     for (head, (folder, replay)) in heads.iter().zip(folders.iter().zip(&incident.replays)) {
-        conclude(head, folder, &replay.summary);
+        print_summary(head, folder, &replay.summary);
     }
     let (verdict, code) = verdict(&incident);
     events.conclude(&verdict);
@@ -70,7 +70,7 @@ pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     Ok(code)
 }
 
-fn introduce(head: &Head) {
+fn print_head(head: &Head) {
     println!(
         "member {} of cluster {}, recorded by version {} from {} on{}",
         head.member,
@@ -81,8 +81,8 @@ fn introduce(head: &Head) {
     );
 }
 
-/// The member's state behind its last turn, with the inputs and effects of that turn.
-fn show(replay: &Replay<'_>) {
+/// Prints the member's state after its last turn, with the inputs and effects of that turn.
+fn print_state(replay: &Replay<'_>) {
     let Some(player) = &replay.player else { return };
     print!("{}", recordings::state(replay.summary.at, player.replica()));
     print_some("given", player.last_inputs().iter().map(recordings::input));
@@ -101,7 +101,7 @@ fn print_some(label: &str, lines: impl Iterator<Item = String>) {
     }
 }
 
-fn conclude(head: &Head, folder: &Folder, summary: &ReplaySummary) {
+fn print_summary(head: &Head, folder: &Folder, summary: &ReplaySummary) {
     let remark = match &summary.end {
         Ending::Complete => "",
         Ending::Torn => "; it ends inside a record, as after a power failure",
@@ -132,7 +132,7 @@ fn conclude(head: &Head, folder: &Folder, summary: &ReplaySummary) {
     }
 }
 
-/// A broken rule says more than a difference, which a later version can have on purpose.
+/// The verdict and its exit code. A violation goes before a difference, which a later version can have on purpose.
 fn verdict(incident: &Incident<'_>) -> (Verdict, u8) {
     let fail = |checker: &str, text: String| Verdict::Fail { checker: checker.to_owned(), text };
     if let Some(Violation { rule, text, at }) = incident.violation() {

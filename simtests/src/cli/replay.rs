@@ -76,7 +76,7 @@ impl Replay {
         let outcome = ran.outcome;
         self.show(&outcome);
         let mut failure = Failure::of(&outcome, options, &flags);
-        // The seed of a saved run may mean another one.
+        // The token of a saved run may be outdated, so the file's command is printed.
         if let (Some(failure), Some(saved)) =
             (&mut failure, saved.as_ref().filter(|saved| saved.run.is_some()))
         {

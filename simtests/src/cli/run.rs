@@ -3,7 +3,7 @@ use super::{
     args::{self, Form, Seeds, Shard},
     exit::{self, Error},
     explore::SharedSearch,
-    pool::{Done, Pool, Task},
+    pool::{Pool, Task, TaskResult},
 };
 use crate::{
     plan::{
@@ -127,7 +127,7 @@ impl Run {
             progress: Progress::new(self.progress, total, self.time),
             flags: flags.clone(),
             form: self.summary,
-            out: self.out.as_deref().map(Out::new).transpose()?,
+            out: self.out.as_deref().map(OutputFolder::new).transpose()?,
             shrink: self.shrink,
         };
 
@@ -179,13 +179,13 @@ struct Reporter {
     progress: Progress,
     flags: RunFlags,
     form: Form,
-    out: Option<Out>,
+    out: Option<OutputFolder>,
     shrink: Option<Duration>,
 }
 
 impl Reporter {
-    fn report(&mut self, done: &Done) -> Result<(), String> {
-        let Done { options, outcome, again, .. } = done;
+    fn report(&mut self, done: &TaskResult) -> Result<(), String> {
+        let TaskResult { options, outcome, again, .. } = done;
         self.summary.add(outcome);
         let mut failures: Vec<Failure> = Failure::of(outcome, *options, &self.flags).into_iter().collect();
         if let Some(again) = again {
@@ -197,13 +197,13 @@ impl Reporter {
             self.form.print_failure(&failure);
             let of_its_kind = self.summary.add_failure(&failure);
             if let Some(out) = self.out.as_ref().filter(|_| of_its_kind <= FILES_PER_FINGERPRINT) {
-                // Run again to record its choices, which costs too much for clean seeds.
+                // A second run records the choices: recording every seed would cost too much.
                 let plan = run::plan(outcome.seed, *options).branched(outcome.branches);
                 let ran = run::run_plan_with(plan.clone(), *options, Choices::Record);
                 failure = failure.with_run(&plan, &ran);
-                out.keep(&failure)?;
+                out.save(&failure)?;
                 if let Some(budget) = self.shrink.filter(|_| of_its_kind == 1) {
-                    out.keep_small(&plan, *options, &self.flags, budget)?;
+                    out.save_shrunk(&plan, *options, &self.flags, budget)?;
                 }
             }
         }
@@ -215,12 +215,12 @@ impl Reporter {
 }
 
 /// The folder for summaries and failures.
-struct Out(PathBuf);
+struct OutputFolder(PathBuf);
 
-impl Out {
-    fn new(folder: &Path) -> Result<Out, String> {
+impl OutputFolder {
+    fn new(folder: &Path) -> Result<OutputFolder, String> {
         files::create_folder(folder)?;
-        Ok(Out(folder.to_path_buf()))
+        Ok(OutputFolder(folder.to_path_buf()))
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), String> {
@@ -228,7 +228,7 @@ impl Out {
     }
 
     /// Shrinks and saves a failure.
-    fn keep_small(
+    fn save_shrunk(
         &self,
         plan: &Plan,
         options: Options,
@@ -243,7 +243,7 @@ impl Out {
         self.write(&format!("failures/{}-{}.small.json", small.token, small.fingerprint), &text)
     }
 
-    fn keep(&self, failure: &Failure) -> Result<(), String> {
+    fn save(&self, failure: &Failure) -> Result<(), String> {
         files::create_folder(&self.0.join("failures"))?;
         let text = serde_json::to_string(failure).map_err(|error| format!("{}: {error}", failure.token))?;
         self.write(&format!("failures/{}-{}.json", failure.token, failure.fingerprint), &text)

@@ -8,7 +8,7 @@ use crate::{
     report::{files, seeded},
     run::Options,
     search::seeded_bugs::{
-        hunt::{Effort, Finds, hunt, profile},
+        hunt::{AttemptsByBug, Effort, hunt, profile},
         page::{Figures, page},
     },
 };
@@ -24,10 +24,10 @@ use std::{
 #[command(after_help = "\
 Examples:
   cargo etcdsim-bugs bugs --only commit_old_term --catches 3
-  cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/found.json
+  cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/attempts.json
   cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
                               compares guided search with random seeds
-  cargo etcdsim-bugs bugs --check simtests/museum/found.json
+  cargo etcdsim-bugs bugs --check simtests/museum/attempts.json
                               looks for the quick ones again; fails if one takes three times as many seeds")]
 pub struct Bugs {
     /// Only these bugs
@@ -76,7 +76,7 @@ pub struct Bugs {
 /// A bug is quick if finding it takes no more seeds than this on average.
 const QUICK_SEEDS: f64 = 60.0;
 
-/// A regression takes this many times as many seeds.
+/// The check fails if a bug takes this many times as many seeds as before.
 const WORSE: f64 = 3.0;
 
 /// Additional seeds that are always allowed, so that bad luck does not fail the check.
@@ -107,7 +107,7 @@ fn search(
     bugs: &[SeededBug],
     effort: Effort,
     vary: impl Fn(Options) -> Options + Sync,
-) -> Finds {
+) -> AttemptsByBug {
     let options = |bug: SeededBug| {
         // `run` has checked that this build has them.
         let bugs = seeded(bug.name()).unwrap_or(SeededBugs::NONE);
@@ -164,7 +164,7 @@ fn show(args: &Bugs) -> Result<u8, String> {
     let missed: Vec<&str> = figures
         .finds
         .iter()
-        .filter(|(_, found)| found.missed_seeds > 0)
+        .filter(|(_, attempts)| attempts.missed_seeds > 0)
         .map(|(name, _)| name.as_str())
         .collect();
     if missed.is_empty() {
@@ -174,11 +174,11 @@ fn show(args: &Bugs) -> Result<u8, String> {
     Ok(VIOLATION)
 }
 
-fn check(args: &Bugs, before: &Finds) -> Result<u8, String> {
+fn check(args: &Bugs, before: &AttemptsByBug) -> Result<u8, String> {
     let quick: Vec<SeededBug> = SeededBug::ALL
         .into_iter()
         .filter(|bug| {
-            let mean = before.get(bug.name()).and_then(|found| found.seeds_mean());
+            let mean = before.get(bug.name()).and_then(|attempts| attempts.seeds_mean());
             mean.is_some_and(|mean| mean <= QUICK_SEEDS)
         })
         .zip(0..)
@@ -191,8 +191,8 @@ fn check(args: &Bugs, before: &Finds) -> Result<u8, String> {
     for bug in &quick {
         let name = bug.name();
         let (was, is) = (
-            before.get(name).and_then(|found| found.seeds_mean()).unwrap_or_default(),
-            finds.get(name).and_then(|found| found.seeds_mean()),
+            before.get(name).and_then(|attempts| attempts.seeds_mean()).unwrap_or_default(),
+            finds.get(name).and_then(|attempts| attempts.seeds_mean()),
         );
         if is.is_none_or(|is| is > was * WORSE + SLACK) {
             let is = is.map_or_else(|| "not found".to_owned(), |is| format!("{is:.1} seeds"));

@@ -32,15 +32,15 @@ impl Shrink {
     /// Returns `BROKEN` if the small run is not deterministic.
     pub(super) fn run(&self) -> Result<u8, Error> {
         let case = self.subject.case()?;
-        let watched = stderr().is_terminal();
+        let is_terminal = stderr().is_terminal();
         println!("from  {}", in_one_line(&case.plan));
         let shrunk = shrink::shrink(&case.plan, case.options, self.budget, |plan, tried| {
-            if watched {
+            if is_terminal {
                 let (faults, members) = (faults(plan), plan.settings.members);
                 eprint!("\r{tried} plans run; {faults} faults, {members} members\x1b[K");
             }
         });
-        if watched {
+        if is_terminal {
             eprintln!();
         }
         let Some(shrunk) = shrunk else {
@@ -57,7 +57,7 @@ impl Shrink {
         let failure = Failure::of(&shrunk.ran.outcome, case.options, &case.flags)
             .ok_or_else(|| Error::broken("the small failure did not fail when its choices were recorded"))?
             .with_run(&shrunk.plan, &shrunk.ran);
-        let path = self.out.clone().unwrap_or_else(|| self.subject.beside());
+        let path = self.out.clone().unwrap_or_else(|| self.subject.shrunk_path());
         let failure = failure.replayed_from(&path);
         let json = serde_json::to_string(&failure).map_err(|error| error.to_string())?;
         files::write(&path, json)?;

@@ -44,7 +44,7 @@ impl Subject {
     }
 
     /// The default path of the shrunk failure.
-    pub fn beside(&self) -> PathBuf {
+    pub fn shrunk_path(&self) -> PathBuf {
         let path = Path::new(&self.what);
         let stem = path.file_stem().map_or("failure".into(), |stem| stem.to_string_lossy());
         path.with_file_name(format!("{}.small.json", stem.trim_end_matches(".small")))

@@ -36,7 +36,7 @@ enum Kind {
     Range,
 }
 
-/// With the number of requests.
+/// The name, the kind and the number of requests of each phase.
 const PHASES: [(&str, Kind, u32); 4] = [
     ("put", Kind::Put, KEYS),
     ("get", Kind::Get, 2_000),
@@ -99,7 +99,7 @@ fn member() -> (WorldHandle, Receiver<Node<Sim>>) {
     (handle, started)
 }
 
-/// Several clients share the requests.
+/// Sends `count` requests, shared among [`CLIENTS`] clients.
 async fn requests(handle: &WorldHandle, node: &Node<Sim>, kind: Kind, count: u32) -> Result<(), String> {
     let mut clients = Vec::new();
     for client in 0..CLIENTS {

@@ -11,10 +11,10 @@ use detcd_proto::{Message as _, raftpb::Message};
 use detcd_runtime_sim::{Event, Recorded, Slot, transcript::Stir};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A page with more events is slow. The last ones are kept.
+/// The number of last events that are kept. A page with more is slow.
 const EVENTS: usize = 20_000;
 
-/// The members that appear in recordings, in that order: a slot of the page for each.
+/// Gives each member a slot of the page, in the order of their appearance.
 #[derive(Clone, Debug, Default)]
 struct Slots(Vec<MemberId>);
 
@@ -33,17 +33,17 @@ pub struct Events {
     slots: Slots,
     /// Time 0 of the events, in nanoseconds since 1970.
     origin: u64,
-    /// Events to print beside.
-    prints: usize,
-    /// Messages of other members are shown when they arrive: no recording has their sending.
+    /// The number of events that are still to be printed.
+    left_to_print: usize,
+    /// Whether only one member is recorded. Messages of the others are then shown as sent when they arrive.
     is_alone: bool,
     events: VecDeque<Recorded>,
-    /// Events that were kept before, and no longer are.
+    /// The number of old events that were dropped.
     dropped: usize,
     calls: VecDeque<Call>,
     /// The client of each waiting request, and the number of its call.
     waiting: BTreeMap<(Slot, Ticket), (u32, usize)>,
-    /// Clients without a waiting request, and the number of all.
+    /// Clients without a waiting request.
     idle: BTreeSet<u32>,
     clients: u32,
     calls_dropped: usize,
@@ -55,14 +55,14 @@ pub struct Events {
 }
 
 impl Events {
-    pub fn new(origin: u64, prints: usize, is_alone: bool) -> Events {
-        Events { origin, prints, is_alone, ..Events::default() }
+    pub fn new(origin: u64, left_to_print: usize, is_alone: bool) -> Events {
+        Events { origin, left_to_print, is_alone, ..Events::default() }
     }
 
     fn add(&mut self, at: u64, event: Event<String>) {
         let at = at.saturating_sub(self.origin);
-        if self.prints > 0 {
-            self.prints -= 1;
+        if self.left_to_print > 0 {
+            self.left_to_print -= 1;
             println!("{}", detcd_runtime_sim::transcript::line(at, &event));
         }
         if self.events.len() == EVENTS {
@@ -129,7 +129,7 @@ impl Events {
         // A request from before the recording has no client here.
         let (client, id) = self.waiting.remove(&(member, ticket)).unwrap_or_default();
         self.idle.extend((client > 0).then_some(client));
-        let call = id.checked_sub(self.calls_dropped).and_then(|place| self.calls.get_mut(place));
+        let call = id.checked_sub(self.calls_dropped).and_then(|index| self.calls.get_mut(index));
         // Requests that histories do not have share the number of the next call.
         if let Some(call) = call.filter(|call| call.client == client && call.ret.is_none())
             && let Some(outcome) = requests::outcome(answer)
@@ -166,7 +166,7 @@ impl Events {
         }
     }
 
-    /// Adds the verdict behind the events that led to it, where a page begins.
+    /// Adds the verdict as the last event, at which a page opens.
     pub fn conclude(&mut self, verdict: &Verdict) {
         if let Verdict::Fail { checker, text } = verdict {
             let at = self.events.back().map_or(0, |last| last.at);
@@ -174,7 +174,7 @@ impl Events {
         }
     }
 
-    /// Everything that was kept. `replay`: the command that repeats it.
+    /// Returns what was kept, in the form of a simulated run. `replay` is the command that repeats it.
     pub fn finish(self, title: String, replay: String) -> Recording {
         let Events { slots, origin, events, dropped, mut calls, raft_statuses, .. } = self;
         let first = events.front().map_or(0, |first| first.at);

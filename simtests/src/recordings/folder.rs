@@ -8,11 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// More than a head has.
+/// An upper bound for the size of a file's head.
 const HEAD_BYTES: u64 = 4096;
 
 pub struct Folder {
-    /// Of one member, in the order of their times.
+    /// The files of the newest member in the directory, oldest first.
     pub files: Vec<(PathBuf, Head)>,
     /// Files without a turn, as a power failure can leave them.
     pub short: Vec<PathBuf>,
@@ -26,7 +26,7 @@ pub fn is_recording(path: &Path) -> bool {
 }
 
 impl Folder {
-    /// `path`: a directory that `etcd --record` wrote, or one of its files.
+    /// Reads the heads of the files. `path` is a directory that `etcd --record` wrote, or one of its files.
     pub fn open(path: &Path) -> Result<Folder, String> {
         let mut paths = vec![path.to_owned()];
         if path.is_dir() {

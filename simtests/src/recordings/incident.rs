@@ -1,4 +1,4 @@
-//! The recordings of one or several members, played together in the order of their times.
+//! The recordings of one or several members, replayed together in the order of their times.
 use super::{
     events::Events,
     folder::Folder,
@@ -8,7 +8,7 @@ use super::{
 use detcd_core::MemberId;
 use std::{collections::BTreeMap, fmt};
 
-/// Terms shown.
+/// The number of last terms that are printed.
 const TERMS: usize = 20;
 
 pub struct Incident<'a> {
@@ -17,7 +17,7 @@ pub struct Incident<'a> {
 }
 
 impl<'a> Incident<'a> {
-    /// Plays until all recordings end, or up to the first broken rule. Errors: a file cannot be read.
+    /// Replays until all recordings end, or up to the first broken rule. Errors: a file cannot be read.
     pub fn replay(folders: &'a [Folder], stop: Stop, events: &mut Events) -> Result<Incident<'a>, String> {
         let hides_values = folders.iter().flat_map(|folder| &folder.files).any(|(_, head)| head.hides_values);
         let mut rules = Rules::new(hides_values);

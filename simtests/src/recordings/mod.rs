@@ -1,7 +1,7 @@
-//! Recordings of members (`etcd --record`), played again by the core of this version.
+//! Replays the recordings of members (`etcd --record`) with the core of this version.
 //!
-//! `folder` finds the files of a member, `play` runs its turns and compares them with the recording, `rules` checks them,
-//! `events` makes a page of them, and `show` the text of a moment. `incident` plays several members together.
+//! `folder` finds the files of a member. `replay` runs its turns and compares them with the recording, `rules` checks
+//! them, `events` collects them for a page, and `show` prints one moment. `incident` replays several members together.
 mod events;
 mod folder;
 mod incident;

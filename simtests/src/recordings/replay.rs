@@ -1,4 +1,4 @@
-//! Plays the files of one member in their order, up to a moment, the first difference or the end.
+//! Replays the files of one member in their order, up to a moment, the first difference or the end.
 use super::{events::Events, folder::Folder, rules::Rules};
 use detcd_core::Moment;
 use detcd_driver::recorder::{Difference, Head, Played, Player, Turn};
@@ -13,7 +13,7 @@ use std::{
 pub enum Stop {
     #[default]
     Never,
-    /// Behind the turn of this number in the member's last life.
+    /// After the turn of this number in the member's last life.
     Turn(u64),
     /// Before the first turn after this time, in nanoseconds since 1970.
     Time(u64),
@@ -39,7 +39,7 @@ pub enum Ending {
     /// The last record is not whole, as after a power failure.
     Torn,
     Stopped,
-    /// The turn of this number decides otherwise.
+    /// In this turn, the core decides otherwise than the recorded one did.
     Differs {
         turn: u64,
         differences: Vec<Difference>,
@@ -56,9 +56,9 @@ pub enum Ending {
 pub struct ReplaySummary {
     pub turns: u64,
     pub lives: u64,
-    /// Turns are missing between two files.
+    /// The number of places where turns are missing between two files.
     pub gaps: u64,
-    /// Files whose state is not whole.
+    /// The number of files that end before their first turn.
     pub short: u64,
     pub states_compared: u64,
     pub end: Ending,
@@ -71,19 +71,19 @@ fn wall(head: &Head, now: Moment) -> u64 {
     (head.wall_ns + now.0).saturating_sub(head.now.0)
 }
 
-/// One member between two turns.
+/// The replay of one member's recording, between two turns.
 pub struct Replay<'a> {
     files: std::slice::Iter<'a, (PathBuf, Head)>,
     stop: Stop,
     /// The life whose turns [`Stop::Turn`] counts.
     last_life: Option<u64>,
-    /// None before the first turn, and after a panic.
+    /// The member's core; None before the first turn, and after a panic.
     pub player: Option<Player>,
     turn: Option<(u64, Turn)>,
     /// The results of the last turn.
     pub last: Option<Played>,
     pub summary: ReplaySummary,
-    /// Sums of states compared in earlier lives.
+    /// The number of states compared before the current player began.
     compared_before: u64,
     is_over: bool,
 }
@@ -158,7 +158,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Plays the turn that [`Replay::next_turn`] has found.
+    /// Replays the turn that [`Replay::next_turn`] has found.
     pub fn play_turn(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
         let (Some((at, turn)), Some(player)) = (self.turn.take(), &mut self.player) else { return Ok(()) };
         let number = turn.number;

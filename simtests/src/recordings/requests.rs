@@ -14,7 +14,7 @@ use detcd_proto::etcdserverpb::{
     request_op,
 };
 
-/// `None` for requests that histories do not have, such as those about users.
+/// Converts a proposed request. None for those that histories do not have, such as those about users.
 pub fn request(request: &InternalRaftRequest) -> Option<Request> {
     let InternalRaftRequest { put, delete_range, txn, compaction, lease_grant, lease_revoke, .. } = request;
     let put = put.as_ref().map(put_request);
@@ -97,7 +97,7 @@ fn compare(compare: &pb::Compare) -> Compare {
     Compare { key: compare.key.to_vec(), range_end: compare.range_end.to_vec(), target, result }
 }
 
-/// `None` for answers that histories do not have.
+/// Converts the core's answer. None for those that histories do not have.
 pub fn outcome(answer: &Answer) -> Option<Outcome> {
     let response = match answer {
         Err(error) => return Some(Outcome::from_error(&error.message())),

@@ -1,5 +1,5 @@
-//! The simulator's invariants, over recordings: by terms and indexes, so that it does not matter how well the members'
-//! clocks agree. A member alone is checked, too.
+//! The simulator's invariants, checked on the recordings of one or several members. They compare terms and indexes, so
+//! the members' clocks need not agree.
 use crate::check::invariants::{Record, is_of_leader, records, state_fault};
 use detcd_core::{Effect, Input, MemberId};
 use detcd_driver::recorder::{Played, Player, Turn};
@@ -7,16 +7,15 @@ use detcd_proto::raftpb::{Entry, HardState, Message, MessageType};
 use detcd_runtime_sim::transcript::Stir;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Entries that are remembered to be compared with those of other members.
+/// Maximum number of entries that are remembered for comparison with other members.
 const REMEMBERED: usize = 4_000_000;
 
-/// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The name of the simulator's invariant.
     pub rule: &'static str,
     pub text: String,
-    /// Nanoseconds since 1970.
+    /// The time of the violation, in nanoseconds since 1970.
     pub at: u64,
 }
 
@@ -26,11 +25,11 @@ pub struct Rules {
     members: BTreeMap<MemberId, Disk>,
     /// Term and sum of each committed entry, and the member that had it first.
     committed: BTreeMap<u64, (u64, u64, MemberId)>,
-    /// The revision behind each applied entry, and the member that was there first.
+    /// The revision after each applied entry, and the member that was there first.
     revisions: BTreeMap<u64, (i64, MemberId)>,
     /// The log of each member by terms.
     terms: BTreeMap<u64, InMembers>,
-    /// Stand-ins differ between members, so that only terms and lengths can be compared.
+    /// Whether a recording has stand-ins for values. They differ between members, so only lengths are compared.
     hides_values: bool,
     pub broken: Option<Violation>,
 }
@@ -48,7 +47,7 @@ pub struct InTerm {
 /// The part of a member's log that is durable, as its recording shows it.
 #[derive(Default)]
 struct Disk {
-    /// `None`: not known yet. A recording can begin in the middle of a life.
+    /// The last hard state written. None until there is one: a recording can begin while the member runs.
     written: Option<HardState>,
     durable: Option<HardState>,
     last_index: u64,
@@ -65,7 +64,6 @@ struct Write {
 }
 
 impl Rules {
-    /// `hides_values`: of at least one recording.
     pub fn new(hides_values: bool) -> Rules {
         Rules { hides_values, ..Rules::default() }
     }
@@ -87,7 +85,7 @@ impl Rules {
         let disk = Disk {
             written: state,
             durable: state,
-            // A write may be under way.
+            // After the first turn, a write from before the recording may be in flight.
             last_index: if head.turn == 0 { status.durable } else { status.last_index },
             commit: status.commit,
             compared: first - 1,
@@ -160,7 +158,7 @@ impl Rules {
                     }
                     write.state = Some(*state);
                 }
-                // Of a leader's snapshot, behind which the log begins anew.
+                // The checkpoint may be a leader's snapshot, after which the log begins anew.
                 Record::Checkpoint { index, .. } => {
                     let last = write.last_index.or(self.members.get(&member).map(|disk| disk.last_index));
                     write.last_index = last.max(Some(*index));
@@ -207,7 +205,7 @@ impl Rules {
         }
     }
 
-    /// Compares the revision behind an entry with that of the other members.
+    /// Compares the revision after an entry with that of the other members.
     fn check_revision(&mut self, at: u64, member: MemberId, index: u64, revision: i64) {
         let (known, first) = *self.revisions.entry(index).or_insert((revision, member));
         if known != revision {

@@ -12,7 +12,7 @@ use detcd_proto::{
 use detcd_runtime_sim::event::kind_name;
 use std::fmt::Write as _;
 
-/// Entries shown of the end of the log.
+/// The number of last log entries that are shown.
 const ENTRIES: usize = 20;
 
 fn message(message: &Message) -> String {
@@ -75,7 +75,7 @@ pub fn input(input: &Input) -> String {
     }
 }
 
-/// `None` for changes that only this process sees.
+/// An effect as text. None for those that stay inside the member's process.
 pub fn effect(effect: &Effect) -> Option<String> {
     Some(match effect {
         Effect::Persist { upto, bytes, .. } => format!("write {upto}: {} bytes", bytes.len()),

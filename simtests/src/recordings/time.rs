@@ -21,7 +21,7 @@ pub fn format(wall_ns: u64) -> String {
     format!("{year:04}-{month:02}-{:02}T{hour:02}:{minute:02}:{:02}.{ms:03}Z", days + 1, second % 60)
 }
 
-/// The reverse, with any number of digits behind the point, or none. Only UTC is understood.
+/// Parses a time in UTC, with any number of decimals, into nanoseconds since 1970.
 pub fn parse(text: &str) -> Option<u64> {
     let text = text.strip_suffix('Z')?;
     let (date, time) = text.split_once('T')?;

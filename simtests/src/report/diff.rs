@@ -16,7 +16,7 @@ pub struct Divergence {
     pub right: Vec<String>,
 }
 
-/// None if they are equal.
+/// Finds the first difference between two transcripts. None if they are equal.
 pub fn diverge(left: &[String], right: &[String]) -> Option<Divergence> {
     let same = left.iter().zip(right).take_while(|(left, right)| left == right).count();
     if same == left.len() && same == right.len() {

@@ -36,7 +36,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The saved form. Unknown fields are ignored.
+/// A failure as it is saved. Unknown fields are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub token: String,
@@ -52,7 +52,7 @@ pub struct Failure {
     pub shape: String,
     #[serde(flatten)]
     pub flags: RunFlags,
-    /// The command that shows it again.
+    /// The command that replays the run.
     pub replay: String,
     /// The plan as text.
     #[serde(default)]
@@ -146,7 +146,7 @@ impl Failure {
     }
 }
 
-/// One line that ends with a command.
+/// Prints one line, which ends with the command that replays the run.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Failure { kind, checker, event, text, replay, .. } = self;

@@ -4,7 +4,7 @@
 //! thousand seeds of one bug give the same text.
 use detcd_runtime_sim::transcript::Stir;
 
-/// Maximum length in characters. Later text is detail.
+/// Maximum number of characters in a shape.
 const SHAPE_MAX: usize = 160;
 
 /// The first line without numbers, hashes and member names, quoted text and brackets.
@@ -73,7 +73,7 @@ fn word(word: &str) -> String {
     out
 }
 
-/// Reduces a list to one item.
+/// Reduces a list such as `m#, m#, m#` to one item.
 fn collapse(text: &str) -> String {
     let mut words: Vec<&str> = Vec::new();
     for word in text.split(' ') {

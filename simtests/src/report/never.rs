@@ -1,7 +1,7 @@
 //! Counters that many seeds must reach. A fault that never happens tests nothing.
 use std::collections::BTreeMap;
 
-/// Faults, expected in every thousand seeds.
+/// Counters of faults that any thousand seeds must reach.
 pub const FAULTS: [&str; 110] = [
     "aimed twice: lease renewed while its time is noted",
     "aimed twice: recovering from a loss at a mark",
@@ -115,7 +115,7 @@ pub const FAULTS: [&str; 110] = [
     "wall clock steps forward",
 ];
 
-/// Probes, expected in every thousand seeds.
+/// Counters of probes that any thousand seeds must reach.
 pub const SEEN: [&str; 132] = [
     "seen: a boot finds a checkpoint that was never finished",
     "seen: a boot finds a segment that was never finished",

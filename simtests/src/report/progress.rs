@@ -39,7 +39,7 @@ struct Status {
 }
 
 impl Status {
-    /// The finished part, from 0 to 1; None without a limit.
+    /// The finished share of the work, from 0 to 1; None without a limit.
     fn part(&self) -> Option<f64> {
         let seeds = self.total.map(|total| self.done as f64 / total.max(1) as f64);
         let time = self.budget.map(|budget| self.spent.as_secs_f64() / budget.as_secs_f64().max(0.001));

@@ -72,13 +72,13 @@ pub struct Summary {
     /// Writes with unknown outcome.
     pub unknown_fate: u64,
     pub counts: BTreeMap<String, Count>,
-    /// By fingerprint.
+    /// The failures by their fingerprint.
     pub failures: BTreeMap<String, Group>,
-    /// The maximum of all parts, which may have run in parallel.
+    /// The longest wall time among merged summaries, which may have run in parallel.
     pub wall_ns: u64,
     pub cpu_ns: u64,
     pub jobs: u64,
-    /// By the initial number of members.
+    /// The time that runs took, by the initial number of members.
     #[serde(default)]
     pub paces: BTreeMap<usize, Pace>,
 }
@@ -136,7 +136,7 @@ impl Summary {
             return group.seeds;
         };
         known.seeds += group.seeds;
-        // The lowest seed, which does not depend on the order of merging.
+        // The lowest seed counts as the first, so that the order of merging does not matter.
         if group.first_seed < known.first_seed {
             known.first_seed = group.first_seed;
             known.first.clone_from(&group.first);

@@ -84,7 +84,7 @@ impl Summary {
                 simulated / cpu
             )?;
         }
-        // Broken runs have no size, and old summaries no paces.
+        // A broken run counts as one with 0 members, and old summaries have no CPU time by size.
         for (members, pace) in self.paces.iter().filter(|(members, pace)| **members > 0 && pace.cpu_ns > 0) {
             let cpu = seconds(pace.cpu_ns);
             writeln!(

@@ -26,7 +26,7 @@ impl Entry {
         if self.run.is_some() { None } else { self.token.outdated() }
     }
 
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         format!("{}:{}: {}", self.file.display(), self.line, self.text)
     }
 }

@@ -19,11 +19,11 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Shrunk {
     pub plan: Plan,
-    /// Its last run, with the recorded choices.
+    /// The last run of the plan, with the recorded choices.
     pub ran: RecordedRun,
     /// The number of plans that were run.
     pub tried: u64,
-    /// Two more runs gave the same digest.
+    /// Whether two more runs gave the same digest.
     pub is_stable: bool,
 }
 
@@ -77,10 +77,10 @@ pub fn shrink(
     let outcome = run::run_plan(plan.clone(), Options { record: true, ..options });
     let Verdict::Fail { checker, .. } = &outcome.verdict else { return None };
     let trials = Trials::new(checker, options, Choices::Draw, budget, u64::MAX);
-    let mut hunt = Hunt { trials, best: plan.clone(), progress };
-    hunt.end_at_failure(&outcome);
-    hunt.run();
-    let Hunt { best, trials, .. } = hunt;
+    let mut shrinker = Shrinker { trials, best: plan.clone(), progress };
+    shrinker.end_at_failure(&outcome);
+    shrinker.run();
+    let Shrinker { best, trials, .. } = shrinker;
     let tried = trials.runs + 1;
     let ran = run::run_plan_with(best.clone(), options, Choices::Record);
     let again = run::run_plan(best.clone(), options);
@@ -95,17 +95,17 @@ pub fn shrink(
     Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable })
 }
 
-struct Hunt<P> {
+struct Shrinker<P> {
     trials: Trials,
     best: Plan,
     progress: P,
 }
 
-impl<P: FnMut(&Plan, u64)> Hunt<P> {
+impl<P: FnMut(&Plan, u64)> Shrinker<P> {
     fn run(&mut self) {
-        // Without faults, a run is shorter and clearer. Few do without clients.
+        // Faults go first: runs without them are shorter, and few failures happen without clients.
         self.trials.use_few_seeds(true);
-        self.fewer(Part::is_fault);
+        self.leave_out(Part::is_fault);
         self.trials.use_few_seeds(false);
         loop {
             let before = self.best.clone();
@@ -160,7 +160,7 @@ impl<P: FnMut(&Plan, u64)> Hunt<P> {
 
     /// Leaves out faults, clients and harsh settings.
     fn fewer_parts(&mut self) {
-        self.fewer(|_| true);
+        self.leave_out(|_| true);
         for i in 0..self.best.triggered_faults.len() {
             for single in self.best.triggered_faults[i].single_steps() {
                 if self.edit(|plan| plan.triggered_faults[i] = single) {
@@ -178,7 +178,7 @@ impl<P: FnMut(&Plan, u64)> Hunt<P> {
     }
 
     /// Leaves out as many as it can of the parts that `is_meant` names.
-    fn fewer(&mut self, is_meant: impl Fn(Part) -> bool) {
+    fn leave_out(&mut self, is_meant: impl Fn(Part) -> bool) {
         let base = self.best.clone();
         let all: Vec<Part> = parts(&base).into_iter().filter(|&part| is_meant(part)).collect();
         reduce(all.clone(), |rest| {

@@ -7,8 +7,8 @@ fn every_entry_of_the_corpus_still_guards_something() {
     let entries = corpus::read(folder.as_ref()).expect("a corpus that can be read");
     assert!(entries.len() >= 15, "the corpus has lost its runs");
     for entry in entries {
-        assert_eq!(entry.flags.bug, None, "{}: a seeded bug guards nothing", entry.place());
+        assert_eq!(entry.flags.bug, None, "{}: a seeded bug guards nothing", entry.location());
         let old = entry.outdated();
-        assert_eq!(old, None, "{}: it guards nothing any more; save the failure instead", entry.place());
+        assert_eq!(old, None, "{}: it guards nothing any more; save the failure instead", entry.location());
     }
 }

@@ -1,4 +1,4 @@
-//! Members of simulated runs are recorded like real ones, and their lives are played again.
+//! Members of simulated runs are recorded like real ones, and their recordings are replayed.
 use crate::support::{Folder, etcdsim, text};
 use bytes::Bytes;
 use detcd_driver::recorder::{Group, Player};
@@ -7,19 +7,19 @@ use detcd_simtests::{
     run::{self, Options, recording::MemberFile},
 };
 
-/// Plays the files of one life, which must decide as before. Returns the turns and the compared states.
+/// Replays the files of one life, which must decide as before. Returns the turns and the compared states.
 fn replay(files: &[&MemberFile]) -> (u64, u64) {
     let read = |file: &MemberFile| Group::read(&Bytes::copy_from_slice(&file.content)).expect(&file.name);
     let (mut player, mut turns) = (Player::new(read(files[0])), 0);
-    for place in 0..files.len() {
+    for index in 0..files.len() {
         while let Some(turn) = player.next_turn().unwrap() {
             let number = turn.number;
             let played = player.play(turn).unwrap();
-            assert_eq!(played.differences, [], "turn {number} of {}", files[place].name);
+            assert_eq!(played.differences, [], "turn {number} of {}", files[index].name);
             turns += 1;
         }
         assert!(!player.is_torn());
-        if let Some(next) = files.get(place + 1) {
+        if let Some(next) = files.get(index + 1) {
             let group = read(next);
             assert!(player.is_followed_by(&group.head));
             assert_eq!(player.follow(group), None, "before {}", next.name);
@@ -32,7 +32,7 @@ const PROFILES: [Profile; 6] =
     [Profile::Quick, Profile::Swarm, Profile::Members, Profile::Values, Profile::Restore, Profile::Auth];
 
 #[test]
-fn every_life_under_faults_is_played_again_with_equal_decisions() {
+fn every_life_under_faults_is_replayed_with_equal_decisions() {
     let (mut turns, mut states, mut lives) = (0, 0, 0);
     for profile in PROFILES {
         for seed in 0..3 {
@@ -62,7 +62,7 @@ fn a_member_of_a_run_is_replayed_from_its_directory() {
         .collect();
     members.sort();
 
-    // As a full disk leaves it.
+    // A full disk leaves an empty file.
     std::fs::write(format!("{}/ffffffffffffffff-00000000.recording", members[0]), "").unwrap();
     let one = etcdsim(&["replay", &members[0], "--html", &page]);
     let said = text(&one.stdout);

@@ -12,7 +12,7 @@ use detcd_jepsen_like::{
 use detcd_simtests::{
     report::{
         diff,
-        export::{self, Format, Piece},
+        export::{self, ExportFile, Format},
         page::page,
     },
     run::{
@@ -33,8 +33,8 @@ const SEEDS: [u64; 4] = [3, 7, 8, 20];
 fn recorded(seed: u64) -> &'static (Outcome, Box<Recording>) {
     static RUNS: [OnceLock<(Outcome, Box<Recording>)>; SEEDS.len()] =
         [const { OnceLock::new() }; SEEDS.len()];
-    let place = SEEDS.iter().position(|known| *known == seed).unwrap();
-    RUNS[place].get_or_init(|| {
+    let index = SEEDS.iter().position(|known| *known == seed).unwrap();
+    RUNS[index].get_or_init(|| {
         let mut outcome = run(seed, Options { record: true, ..Options::default() });
         let recording = outcome.recording.take().unwrap();
         (outcome, recording)
@@ -113,9 +113,9 @@ fn every_export_of_a_real_run_can_be_read() {
     for seed in SEEDS {
         let (_, recording) = recorded(seed);
         let one = |format| {
-            let (mut pieces, _) = export::pieces(recording, format);
-            assert_eq!(pieces.len(), 1);
-            String::from_utf8(pieces.remove(0).content).unwrap()
+            let (mut files, _) = export::files(recording, format);
+            assert_eq!(files.len(), 1);
+            String::from_utf8(files.remove(0).content).unwrap()
         };
         let trace: serde_json::Value = serde_json::from_str(&one(Format::Perfetto)).unwrap();
         assert!(trace["traceEvents"].as_array().unwrap().len() > recording.calls.len());
@@ -146,23 +146,23 @@ fn every_export_of_a_real_run_can_be_read() {
             assert_eq!(chars.next(), None, "{line}");
         }
 
-        let (pieces, _) = export::pieces(recording, Format::Robustness);
-        let verdict = of_report(&pieces);
+        let (files, _) = export::files(recording, Format::Robustness);
+        let verdict = of_report(&files);
         assert!(verdict.violation().is_none(), "{seed}: {verdict:?}");
         let named =
-            |name: &str| pieces.iter().filter(|piece| piece.path.ends_with(name)).collect::<Vec<&Piece>>();
+            |name: &str| files.iter().filter(|file| file.path.ends_with(name)).collect::<Vec<&ExportFile>>();
         assert!(!named("operations.json").is_empty());
         let left_out = std::str::from_utf8(&named(LeftOut::FILE)[0].content).unwrap();
         let left_out = LeftOut::parse(left_out).unwrap();
         assert_eq!(named("watch.json").len() + left_out.watchers, recording.watchers.len());
-        for piece in pieces.iter().filter(|piece| piece.path.extension().is_some_and(|ext| ext == "json")) {
-            for line in std::str::from_utf8(&piece.content).unwrap().lines() {
+        for file in files.iter().filter(|file| file.path.extension().is_some_and(|ext| ext == "json")) {
+            for line in std::str::from_utf8(&file.content).unwrap().lines() {
                 serde_json::from_str::<serde_json::Value>(line).unwrap();
             }
         }
         for member in 1..=recording.members {
             let folder = format!("server-m{member}/member/wal");
-            assert!(pieces.iter().any(|piece| piece.path.starts_with(&folder) && !piece.content.is_empty()));
+            assert!(files.iter().any(|file| file.path.starts_with(&folder) && !file.content.is_empty()));
         }
     }
 }
@@ -187,18 +187,18 @@ fn is_unchanged_txn(response: &Response) -> bool {
 }
 
 /// Checks a report that has every write.
-fn of_report(pieces: &[Piece]) -> Verdict {
-    let text = |piece: &Piece| String::from_utf8(piece.content.clone()).unwrap();
-    let left_out = pieces.iter().find(|piece| piece.path.ends_with(LeftOut::FILE)).unwrap();
+fn of_report(files: &[ExportFile]) -> Verdict {
+    let text = |file: &ExportFile| String::from_utf8(file.content.clone()).unwrap();
+    let left_out = files.iter().find(|file| file.path.ends_with(LeftOut::FILE)).unwrap();
     if !LeftOut::parse(&text(left_out)).unwrap().is_harmless() {
         return Verdict::Unknown("writes are missing".into());
     }
     let mut report = robustness::Report::default();
-    for piece in pieces {
-        if piece.path.ends_with("operations.json") {
-            report.operations(&text(piece)).unwrap();
-        } else if piece.path.ends_with("watch.json") {
-            report.watches(0, &text(piece)).unwrap();
+    for file in files {
+        if file.path.ends_with("operations.json") {
+            report.operations(&text(file)).unwrap();
+        } else if file.path.ends_with("watch.json") {
+            report.watches(0, &text(file)).unwrap();
         }
     }
     let options = etcd::Options { lease_expiry: true, auto_compaction: true, ..etcd::Options::default() };

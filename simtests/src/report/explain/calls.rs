@@ -12,12 +12,12 @@ pub fn impossible(recording: &Recording) -> Option<&Call> {
     recording.calls.iter().find(|call| call.evidence == Evidence::Impossible)
 }
 
-/// ` at m2`, or nothing if the member is not known.
+/// Returns ` at m2`, or nothing if the member is not known.
 pub fn at_member(call: &Call) -> String {
     call.member.map_or(String::new(), |member| format!(" at m{}", member + 1))
 }
 
-/// `#27 c1 at m2: get k3 → ok revision=41 (after 3.1 ms)`.
+/// A call as one line: `#27 c1 at m2: get k3 → ok revision=41 (after 3.1 ms)`.
 pub fn call_text(call: &Call) -> String {
     let member = at_member(call);
     let (answer, took) = match call.ret {

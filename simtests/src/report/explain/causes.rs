@@ -16,7 +16,7 @@ pub struct Causes<'a> {
     named: &'a Named,
     /// The named members, and the leader that a stale read depends on.
     pub members: BTreeSet<Slot>,
-    /// Each change of the leader matters from then on.
+    /// From this time on, each change of the leader is a cause.
     leaders_from: Option<u64>,
     /// When a named member lost the part of its log that it lacks.
     lost_log_at: Option<u64>,
@@ -75,7 +75,7 @@ impl<'a> Causes<'a> {
         }
     }
 
-    /// Only a disk that lies about a sync loses what was synced.
+    /// Whether the fault made a named member lose its log. Only a lying disk loses what was synced.
     pub fn has_fault(&self, fault: &Fault) -> bool {
         self.lost_log_at.is_some_and(|at| (fault.from..=fault.upto).contains(&at))
             && fault.text.starts_with("lying disk")

@@ -9,17 +9,17 @@ pub struct Clue {
     pub text: String,
 }
 
-/// From this weight on, an event belongs to the violation itself.
+/// From this weight on, a clue belongs to the violation itself.
 pub const PROOF: u32 = 20;
-/// A leader change or a fault between the proofs is shown with them.
+/// The weight of a leader change or a fault. Between the proofs, it is shown with them.
 pub const LINK: u32 = 10;
-/// The grant of a lease that breaks a rule.
+/// The weight of the grant of a lease that breaks a rule.
 pub const ORIGIN: u32 = PROOF - 1;
-/// An event that violations of this kind depend on. The steps begin with the first of these.
+/// The weight of an event that this kind of violation depends on. The steps begin with the first of these.
 pub const CAUSE: u32 = ORIGIN - 1;
-/// A fault that the failure needs. It does not displace a cause.
+/// The weight of a fault that the failure needs. It does not displace a cause.
 pub const NEEDED: u32 = 15;
-/// A fault of which that is not known.
+/// The weight of a fault that the failure may need.
 pub const PERHAPS_NEEDED: u32 = 6;
 
 /// Splits off the events that belong to the violation: the proofs, the causes, the faults that it needs, and what links
@@ -31,7 +31,7 @@ pub fn split(clues: Vec<Clue>, count: usize) -> (Vec<Clue>, Vec<Clue>) {
     (heaviest(merged(steps), count), heaviest(merged(others), count))
 }
 
-/// Tells repeated events once, with their number. The order of the last steps matters, so these stay.
+/// Merges repeated clues into one, with their number. Proofs stay apart, since their order matters.
 fn merged(clues: Vec<Clue>) -> Vec<Clue> {
     let mut times: BTreeMap<String, usize> = BTreeMap::new();
     for clue in &clues {
@@ -50,7 +50,7 @@ fn merged(clues: Vec<Clue>) -> Vec<Clue> {
     clues.into_iter().filter_map(merge).collect()
 }
 
-/// Of equal events the later are nearer to the violation.
+/// Keeps the `count` heaviest clues. At equal weight the later ones win: they are nearer to the violation.
 pub(super) fn heaviest(clues: Vec<Clue>, count: usize) -> Vec<Clue> {
     let mut order: Vec<usize> = (0..clues.len()).collect();
     order.sort_by_key(|&i| std::cmp::Reverse((clues[i].weight, clues[i].at)));

@@ -19,7 +19,7 @@ use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::{Event, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Notes of members that tell of something unusual, by their beginning, with their weights.
+/// The beginnings of unusual notes of members, with their weights.
 const NOTES: [(&str, u32); 20] = [
     ("became leader", LINK),
     ("quorum lost", 4),
@@ -43,11 +43,11 @@ const NOTES: [(&str, u32); 20] = [
     ("message refused", 4),
 ];
 
-/// Added to events of members that the violation names, and to those that carry a number of it.
+/// Extra weight for events of a member that the violation names, and for those with a number that it names.
 const OF_NAMED_MEMBER: u32 = 2;
 const OF_NAMED_NUMBER: u32 = 5;
 
-/// Everything of some weight up to the violation, in the order of time.
+/// All clues up to the violation, in the order of time.
 pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Vec<Clue> {
     let names = member_names(recording);
     let mut causes = Causes::of(recording, named);
@@ -85,14 +85,14 @@ pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Ve
     clues.extend(
         recording.watchers.iter().flat_map(|watcher| watcher_clues(watcher, named, recording.verdict.at)),
     );
-    // Requests tell more than messages.
+    // Messages are added only if no request proves the violation.
     let has_proof = clues.iter().any(|clue| clue.weight >= PROOF);
     match recording.verdict.event {
         _ if has_proof => {}
         // A lease ends by time, not by a message.
         Some(_) if named.breaks_lease => {}
         Some(violation) => {
-            // Fewer are enough if the cause is known.
+            // Fewer steps are enough if the cause is known.
             let count = if clues.iter().any(|clue| clue.weight >= CAUSE) { 3 } else { 5 };
             clues.extend(last::steps(&recording.events, violation, named, count));
         }
@@ -103,7 +103,7 @@ pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Ve
     clues
 }
 
-/// None for a fault that the failure does not need.
+/// The weight of fault `i`. None if the failure does not need it.
 fn fault_weight(faults: &[Fault], i: usize, relevance: &Relevance, members: &BTreeSet<Slot>) -> Option<u32> {
     let hits = |fault: &Fault| fault.members.iter().any(|member| members.contains(member));
     let trigger = words::trigger(&faults[i]);
@@ -212,7 +212,7 @@ fn call_clue(call: &Call, named: &Named) -> Option<Clue> {
     } else if compacts_named {
         PROOF
     } else if call.client >= READER {
-        // A read of the checkers shows a write that is listed itself.
+        // A checker's read only witnesses a write, which is a clue itself.
         return None;
     } else if call.evidence == Evidence::Witness || named.operations.contains(&call.id) {
         PROOF

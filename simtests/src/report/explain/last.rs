@@ -1,4 +1,4 @@
-//! The last steps before a violation that no request tells of.
+//! The last steps before a violation that no request shows.
 use super::{
     clue::{Clue, PROOF},
     named::Named,

@@ -47,7 +47,7 @@ fn answer(before: &[Recorded], asked: usize, client: usize) -> Option<&str> {
     next.strip_prefix("< ").filter(|_| in_flight == 0)
 }
 
-/// The line of a client that asks for a renewal, or has the answer. Requests of the history begin with a number.
+/// The event's line, if the client asks for a renewal or gets its answer. Requests of the history begin with a number.
 fn line_of_renewal(kept: &Recorded, client: usize) -> Option<&str> {
     let Event::Client { client: of, line } = &kept.event else { return None };
     let is_of_renewal = line.starts_with("< ") || line.starts_with("> ") && line.contains(KEEP_ALIVE);

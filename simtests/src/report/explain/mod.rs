@@ -24,7 +24,7 @@ use named::Named;
 use needed::Relevance;
 use text::Explanation;
 
-/// Explains the failure of `plan`, which `recording` shows. `trials` ends the search for what it needs.
+/// Explains the failure of `plan`, which `recording` shows. `trials` limits the search for the parts that it needs.
 pub fn explain<'a>(
     plan: &'a Plan,
     recording: &'a Recording,

@@ -16,9 +16,9 @@ pub struct Named {
     /// Indexes in the history.
     pub operations: BTreeSet<usize>,
     pub keys: BTreeSet<Vec<u8>>,
-    /// A rule of leases is broken: their grants and renewals lead to the violation.
+    /// Whether a rule of leases is broken. Their grants and renewals are clues then.
     pub breaks_lease: bool,
-    /// The rule is about the keys of a lease: so do the writes that carry its id.
+    /// Whether the rule is about the keys of a lease. The writes with that lease are clues then.
     pub breaks_lease_keys: bool,
 }
 
@@ -26,7 +26,7 @@ pub struct Named {
 const BETWEEN: [&str; 5] = ["and", "up", "to", "from", "of"];
 
 impl Named {
-    /// The text's words, and the keys and revisions of the operations that it lists.
+    /// Collects what the verdict's text names, and the keys and revisions of the operations that it lists.
     pub fn by(recording: &Recording) -> Named {
         let mut named = Named::in_text(&recording.verdict.text);
         named.breaks_lease = recording.verdict.checker.starts_with("lease-");

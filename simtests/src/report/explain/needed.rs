@@ -16,7 +16,7 @@ use crate::{
 };
 use detcd_runtime_sim::{Event, Recorded, Slot};
 
-/// Runs for each needed part, and as many with all of them, to compare how often they fail.
+/// The number of runs without each needed part, and with all of them, to compare how often they fail.
 pub const SEEDS: u64 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Need {
 /// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
-    /// The part on which the failure depends most comes first.
+    /// The needed parts; the one on which the failure depends most comes first.
     pub needs: Vec<Need>,
     /// Without all of these together, the run still fails.
     pub superfluous: Vec<Part>,
@@ -46,7 +46,7 @@ pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
     // A later fault cannot have contributed.
     let (late, early): (Vec<Part>, Vec<Part>) =
         all.iter().copied().partition(|&part| begins(plan, part).is_some_and(|begins| begins > at));
-    // Other seeds may need a little longer.
+    // The storm lasts a little longer than the violation took, since other seeds may fail later.
     let storm_ns = plan.storm_ns.min(at + at / 4);
     let plan = &Plan { storm_ns, ..plan.clone() };
     let mut base = without(plan, &late);
@@ -61,7 +61,7 @@ pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
         }
         is_failing
     };
-    // Faults first: they tell most, if the time is short.
+    // Faults are reduced first: they explain most, and the budget may run out.
     let (faults, others): (Vec<Part>, Vec<Part>) = early.into_iter().partition(|part| part.is_fault());
     let faults = reduce(faults, |rest| fails(&[&others[..], rest].concat()));
     let others = reduce(others, |rest| fails(&[rest, &faults[..]].concat()));
@@ -138,7 +138,7 @@ impl Relevance {
         is_life && causes.peek().is_some() && causes.all(|(i, _)| self.of_fault(i) == Some(false))
     }
 
-    /// None if it is not known.
+    /// Whether the failure needs fault `i`. None if that is not known.
     pub fn of_fault(&self, i: usize) -> Option<bool> {
         self.0.get(i).copied().flatten()
     }

@@ -10,7 +10,7 @@ pub fn shortened(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// Large values are padded with dots.
+/// Shortens the dots with which large values are padded.
 pub fn without_padding(text: &str) -> String {
     let mut text = text.to_owned();
     while let Some(at) = text.find("....") {
@@ -46,7 +46,7 @@ pub fn with_names(text: &str, names: &BTreeMap<String, String>) -> String {
     out
 }
 
-/// Long lists of numbers, such as the times of a restart storm, without their end.
+/// Cuts off long lists of numbers, such as the times of a restart storm.
 pub fn brief(text: &str) -> String {
     const NUMBERS_MAX: usize = 3;
     let mut words: Vec<&str> = Vec::new();

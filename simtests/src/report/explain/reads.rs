@@ -1,5 +1,5 @@
-//! On whose word a read was answered. A member needs a read index that it asked a leader for after the read was sent, and
-//! a leader needs others that have confirmed since then that it leads.
+//! Finds the leader that a read relied on. A member needs a read index that it asked a leader for after the read was
+//! sent, and a leader needs others that have confirmed since then that it leads.
 use super::{calls::is_write, phrases::milliseconds};
 use crate::run::recording::{
     Call, Recording,
@@ -17,7 +17,7 @@ pub struct Answer {
     pub text: String,
 }
 
-/// None for a write, a read that needs no confirmation, and one without an answer.
+/// Describes how a read was confirmed. None for a write, a read that needs no confirmation, and one without an answer.
 pub fn answer(recording: &Recording, read: &Call) -> Option<Answer> {
     let (member, until) = (read.member?, read.ret?);
     let request = &read.operation.request;
@@ -72,7 +72,7 @@ fn newest_read_index(events: &[Recorded], member: Slot) -> Option<ReadIndex> {
             if (from, to, kind, sum) == (leader, member, response, content))
     };
     let answer = events.iter().position(is_answer)?;
-    // Each request has a content of its own.
+    // The checksum identifies a request, since each has its own context.
     let content = events[..answer].iter().rev().find_map(|kept| match kept.event {
         Event::Deliver { from, to, kind, sum } if (from, to, kind) == (member, leader, request) => Some(sum),
         _ => None,

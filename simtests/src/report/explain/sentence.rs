@@ -5,10 +5,10 @@ use super::{
 };
 use crate::run::recording::{Call, Recording};
 
-/// Some verdicts hold whole requests, or advice for operators.
+/// Maximum length of the sentence. Some verdicts hold whole requests, or advice for operators.
 const CHARS_MAX: usize = 400;
 
-/// For a read that missed a write, both are named. Otherwise it is the checker's first line.
+/// Names a stale read and the write that it missed. Any other violation gets the checker's first line.
 pub fn sentence(recording: &Recording) -> String {
     missed_write(recording).unwrap_or_else(|| {
         let text = recording.verdict.text.lines().next().unwrap_or_default();

@@ -20,19 +20,19 @@ use std::{collections::BTreeMap, fmt};
 
 const WIDTH: usize = 100;
 
-/// How much to tell.
+/// The amount of detail in an explanation.
 #[derive(Clone, Copy, Debug)]
 pub struct Detail {
     /// The number of events that only concern what the verdict names.
     pub events: usize,
-    /// Tell of what the failure does not need, too.
+    /// Also show the plan, the full report, and each part that the failure does not need.
     pub everything: bool,
 }
 
 pub struct Explanation<'a> {
     pub(super) plan: &'a Plan,
     pub(super) recording: &'a Recording,
-    /// None if nothing was searched for.
+    /// The parts of the plan that the failure needs; None without a search.
     pub(super) needed: Option<Needed>,
     /// The violation itself, and what led to it.
     pub(super) steps: Vec<Clue>,

@@ -10,7 +10,7 @@ use serde::de::{
     value::{Error, StrDeserializer},
 };
 
-/// Tells, without its name, the doing of the member at which the moment is seen.
+/// Describes a moment, as the rest of a sentence that begins with a member's name.
 pub fn moment(moment: Moment) -> &'static str {
     match moment {
         Moment::Elected => "has just been elected and is about to tell the others",
@@ -46,7 +46,7 @@ pub fn moment(moment: Moment) -> &'static str {
     }
 }
 
-/// Tells the effect of the action on `member`.
+/// Describes the effect of the action on `member`.
 pub fn action(action: Action, member: &str, lasting_ns: u64) -> String {
     let (all, half) = (milliseconds(lasting_ns), milliseconds(lasting_ns / 2));
     match action {
@@ -115,7 +115,7 @@ pub fn kind(action: Action) -> &'static str {
 
 /// A triggered fault of a plan, which hits `member`. `at` is the time of the violation.
 pub fn planned(fault: &TriggeredFault, member: &str, at: u64) -> String {
-    let (clause, count) = (moment(fault.moment), count(fault, at));
+    let (clause, count) = (moment(fault.moment), repetitions(fault, at));
     let then = fault.then.map_or(String::new(), |then| second(&then));
     if fault.action == Action::Nothing {
         return format!("when {member} {clause}{count}{then}");
@@ -129,8 +129,8 @@ pub fn planned(fault: &TriggeredFault, member: &str, at: u64) -> String {
     format!("{what}; triggered when {who} {clause}{count}{delay}{then}")
 }
 
-/// Which of the moments count.
-fn count(fault: &TriggeredFault, at: u64) -> String {
+/// Describes which occurrences of the moment trigger the fault.
+fn repetitions(fault: &TriggeredFault, at: u64) -> String {
     let nth = ordinal(fault.skip + 1);
     let count = match (fault.times, fault.skip) {
         (1, _) => format!(", the {nth} time"),
@@ -201,7 +201,7 @@ pub fn trigger(fault: &Fault) -> Option<(&str, &str)> {
     Some((hit.split_once(" of ")?.0, moment))
 }
 
-/// The planned duration: the fault itself ends with the recording.
+/// The planned duration of a fault. `fault.upto` is cut off at the end of the run.
 fn lasting_ns(recording: &Recording, fault: &Fault) -> u64 {
     let planned_us = recording.events.get(fault.event).and_then(|kept| match &kept.event {
         Event::Harness { line } => line.strip_suffix(" us")?.rsplit_once(" for ")?.1.parse::<u64>().ok(),

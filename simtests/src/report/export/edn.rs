@@ -11,7 +11,7 @@ use detcd_jepsen_like::{
     history::History,
 };
 
-/// The text, and a remark on what is left out.
+/// Returns the text, and a remark on what is left out.
 pub fn edn(recording: &Recording) -> (String, Option<String>) {
     let history: History = recording.calls.iter().map(|call| call.operation.clone()).collect();
     let (recording, left_out) = projection::of(&history);

@@ -40,13 +40,13 @@ pub enum Format {
 
 /// One file of an export. Its path is relative to the output path, or empty for that path itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct ExportFile {
     pub path: PathBuf,
     pub content: Vec<u8>,
 }
 
 /// The files of an export, and a remark on what is left out.
-pub fn pieces(recording: &Recording, format: Format) -> (Vec<Piece>, Option<String>) {
+pub fn files(recording: &Recording, format: Format) -> (Vec<ExportFile>, Option<String>) {
     let (text, remark) = match format {
         Format::Shiviz => (shiviz(recording), None),
         Format::Perfetto => (perfetto(recording), None),
@@ -58,31 +58,32 @@ pub fn pieces(recording: &Recording, format: Format) -> (Vec<Piece>, Option<Stri
             let RaftTrace { text, end } = raft_trace(&recording.raft_steps.0);
             (text, (!end.is_empty()).then_some(end))
         }
-        Format::Members => return (recording.lives.iter().map(life).collect(), None),
+        Format::Members => return (recording.lives.iter().map(member_file).collect(), None),
         Format::Robustness => {
-            let (pieces, left_out) = robustness(recording);
-            return (pieces, robustness::remark(left_out));
+            let (files, left_out) = robustness(recording);
+            return (files, robustness::remark(left_out));
         }
     };
-    (vec![Piece { path: PathBuf::new(), content: text.into_bytes() }], remark)
+    (vec![ExportFile { path: PathBuf::new(), content: text.into_bytes() }], remark)
 }
 
-/// One directory for each member. A machine can have run several, one after the other.
-fn life(file: &MemberFile) -> Piece {
+/// Puts a file of a recording into its member's directory. The name has the ID, since a machine can run several members
+/// in turn.
+fn member_file(file: &MemberFile) -> ExportFile {
     let member = read_head(&Bytes::copy_from_slice(&file.content)).map_or(0, |(head, _)| head.member.0);
     let folder = format!("m{}-{member:x}", file.member + 1);
-    Piece { path: Path::new(&folder).join(&file.name), content: file.content.clone() }
+    ExportFile { path: Path::new(&folder).join(&file.name), content: file.content.clone() }
 }
 
 /// Writes an export, and returns a remark on what is left out.
 pub fn write(recording: &Recording, format: Format, out: &Path) -> Result<Option<String>, String> {
-    let (pieces, remark) = pieces(recording, format);
-    if format == Format::Edn && pieces.iter().all(|piece| piece.content.is_empty()) {
+    let (files, remark) = files(recording, format);
+    if format == Format::Edn && files.iter().all(|file| file.content.is_empty()) {
         return Err(
             "nothing to export: this run did something to each key for which registers have no words".into(),
         );
     }
-    for Piece { path, content } in pieces {
+    for ExportFile { path, content } in files {
         let path = if path.as_os_str().is_empty() { out.to_owned() } else { out.join(path) };
         let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
         if let Some(folder) = path.parent() {

@@ -15,7 +15,7 @@ const CLIENTS: u64 = 2;
 const WATCHERS: u64 = 3;
 const FAULTS: u64 = 4;
 
-/// Threads of a member, added to ten times its number.
+/// The threads of a member. A thread's ID is this offset plus ten times the member's number.
 const ROLE: u64 = 0;
 const MESSAGES: u64 = 1;
 const DISK: u64 = 2;

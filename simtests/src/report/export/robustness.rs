@@ -2,9 +2,9 @@
 //! with one JSON value per line, `server-NAME/` with the member's files, and `traffic.json`. The field names are those
 //! of the Go structures in etcd's `tests/robustness`.
 //!
-//! Their model supports fewer requests than etcd. The others are left out and counted in `left-out.json`; without all
-//! writes their verdict means nothing, and the caller is told.
-use super::Piece;
+//! The validators' model supports fewer requests than etcd. The others are left out and counted in `left-out.json`. If
+//! a write is among them, a verdict means nothing, and a remark says so.
+use super::ExportFile;
 use crate::{
     check::checkers::READER,
     run::recording::{Call, Change, Recording, Reply, WatchStream, Watcher},
@@ -23,11 +23,12 @@ pub fn remark(left_out: LeftOut) -> Option<String> {
     (left_out != LeftOut::default()).then(|| format!("{left_out}{harm}"))
 }
 
-pub fn robustness(recording: &Recording) -> (Vec<Piece>, LeftOut) {
+pub fn robustness(recording: &Recording) -> (Vec<ExportFile>, LeftOut) {
     let expiries = recording.events.iter().filter(|kept| is_expiry(&kept.event)).count();
     let mut left_out = LeftOut { expiries, ..LeftOut::default() };
-    let mut pieces = Vec::new();
-    let mut add = |path: String, content: Vec<u8>| pieces.push(Piece { path: PathBuf::from(path), content });
+    let mut files = Vec::new();
+    let mut add =
+        |path: String, content: Vec<u8>| files.push(ExportFile { path: PathBuf::from(path), content });
     for (client, operations) in operations(recording, &mut left_out) {
         add(format!("client-{client}/operations.json"), lines(&operations));
     }
@@ -46,7 +47,7 @@ pub fn robustness(recording: &Recording) -> (Vec<Piece>, LeftOut) {
     }
     add("traffic.json".to_owned(), lines(&[json!({"expectuniquerevision": true})]));
     add(LeftOut::FILE.to_owned(), lines(&[json!(left_out)]));
-    (pieces, left_out)
+    (files, left_out)
 }
 
 fn is_expiry(event: &Event<String>) -> bool {
@@ -57,7 +58,7 @@ fn lines(values: &[Value]) -> Vec<u8> {
     values.iter().map(|value| format!("{value}\n")).collect::<String>().into_bytes()
 }
 
-/// Operations by client. Their checker allows no concurrent operations in one stream, and an operation without a
+/// The operations of each client. The validators allow no concurrent operations in one stream. An operation without a
 /// response lasts to the end, so its client goes on in a new stream.
 fn operations(recording: &Recording, left_out: &mut LeftOut) -> BTreeMap<u32, Vec<Value>> {
     let calls = || recording.calls.iter().filter(|call| call.client != READER);
@@ -66,11 +67,11 @@ fn operations(recording: &Recording, left_out: &mut LeftOut) -> BTreeMap<u32, Ve
     let mut streams: BTreeMap<u32, (u32, u64)> = BTreeMap::new();
     let forever = recording.simulated_ns + 1_000_000_000;
     let mut by_client: BTreeMap<u32, Vec<Value>> = BTreeMap::new();
-    // Their checker requires a read that shows an empty store.
-    by_client.insert(next_stream, vec![nothing_yet(next_stream)]);
+    // The validators require a read that shows an empty store.
+    by_client.insert(next_stream, vec![first_read(next_stream)]);
     next_stream += 1;
     for call in calls() {
-        let Some((input, output)) = said(call) else {
+        let Some((input, output)) = input_and_output(call) else {
             let writes =
                 call.operation.request.can_write() && !matches!(call.operation.outcome, Outcome::Failed(_));
             *(if writes { &mut left_out.writes } else { &mut left_out.reads }) += 1;
@@ -93,7 +94,7 @@ fn operations(recording: &Recording, left_out: &mut LeftOut) -> BTreeMap<u32, Ve
     by_client
 }
 
-fn nothing_yet(client: u32) -> Value {
+fn first_read(client: u32) -> Value {
     let read = RangeRequest { key: FIRST_READ.to_vec(), ..RangeRequest::default() };
     let found = RangeResponse { revision: 1, ..RangeResponse::default() };
     json!({
@@ -102,8 +103,8 @@ fn nothing_yet(client: u32) -> Value {
     })
 }
 
-/// Converts a call to request and response.
-fn said(call: &Call) -> Option<(Value, Value)> {
+/// Converts a call. None if the validators' model does not have it.
+fn input_and_output(call: &Call) -> Option<(Value, Value)> {
     let request = &call.operation.request;
     let input = input(request)?;
     let output = match &call.operation.outcome {
@@ -111,11 +112,13 @@ fn said(call: &Call) -> Option<(Value, Value)> {
         Outcome::Failed(ClientError::Compacted) => {
             answer(&[("ClientError", json!("mvcc: required revision has been compacted"))])
         }
-        Outcome::Failed(ClientError::FutureRevision) if is_lasting(request) => {
+        Outcome::Failed(ClientError::FutureRevision) if changes_without_revision(request) => {
             answer(&[("ClientError", json!("mvcc: required revision is a future revision"))])
         }
         // A read without a response has no effect.
-        Outcome::Failed(_) | Outcome::Unknown(_) if !request.can_write() && !is_lasting(request) => {
+        Outcome::Failed(_) | Outcome::Unknown(_)
+            if !request.can_write() && !changes_without_revision(request) =>
+        {
             return None;
         }
         Outcome::Failed(error) => answer(&[("Error", json!(format!("{error:?}")))]),
@@ -124,8 +127,7 @@ fn said(call: &Call) -> Option<(Value, Value)> {
     Some((input, output))
 }
 
-/// Whether it changes the store without a new revision.
-fn is_lasting(request: &Request) -> bool {
+fn changes_without_revision(request: &Request) -> bool {
     matches!(request, Request::Compact { .. } | Request::LeaseGrant { .. })
 }
 
@@ -139,7 +141,7 @@ fn input(request: &Request) -> Option<Value> {
     match request {
         Request::Range(range) => {
             let mut value = bounds(range)?;
-            // Their model has no stale reads.
+            // The validators' model has no stale reads.
             if range.serializable {
                 return None;
             }
@@ -235,7 +237,7 @@ fn output(response: &Response) -> Option<Value> {
             let results: Option<Vec<Value>> = txn.responses.iter().map(result).collect();
             answer(&[revision, ("Txn", json!({"Failure": !txn.succeeded, "Results": results?}))])
         }
-        // Their model has no revision for compactions.
+        // The validators' model has no revision for compactions.
         Response::Compact { .. } => answer(&[("Revision", json!(-1)), ("Compact", json!({}))]),
         Response::LeaseGrant { .. } => answer(&[revision, ("LeaseGrant", json!({}))]),
         Response::LeaseRevoke { .. } => answer(&[revision, ("LeaseRevoke", json!({}))]),
@@ -275,7 +277,7 @@ pub(super) fn fnv1a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(2_166_136_261, |sum, &byte| (sum ^ u32::from(byte)).wrapping_mul(16_777_619))
 }
 
-/// Their watches have no other intervals.
+/// The validators know only watches of a key or a prefix.
 fn is_key_or_prefix(watcher: &Watcher) -> bool {
     let mut behind = watcher.key.clone().into_bytes();
     if let Some(last) = behind.last_mut() {
@@ -286,7 +288,7 @@ fn is_key_or_prefix(watcher: &Watcher) -> bool {
 
 fn watch(watcher: &Watcher, stream: &WatchStream) -> Value {
     let is_prefix = !watcher.range_end.is_empty();
-    let responses: Vec<Value> = whole(&stream.replies).iter().map(response).collect();
+    let responses: Vec<Value> = joined(&stream.replies).iter().map(response).collect();
     json!({
         "Request": {"Key": watcher.key, "Revision": stream.start_revision, "WithPrefix": is_prefix,
             "WithProgressNotify": false, "WithPrevKV": watcher.prev_kv},
@@ -295,11 +297,11 @@ fn watch(watcher: &Watcher, stream: &WatchStream) -> Value {
 }
 
 /// Joins the fragments of a reply, as etcd's client does.
-fn whole(replies: &[Reply]) -> Vec<Reply> {
-    let mut whole: Vec<Reply> = Vec::new();
+fn joined(replies: &[Reply]) -> Vec<Reply> {
+    let mut joined: Vec<Reply> = Vec::new();
     for reply in replies.iter().filter(|reply| !reply.created) {
         let first = reply.events.first().map(|event| event.kv.mod_revision);
-        let before = whole.last_mut().filter(|before| {
+        let before = joined.last_mut().filter(|before| {
             first.is_some() && before.events.last().map(|event| event.kv.mod_revision) == first
         });
         match before {
@@ -307,10 +309,10 @@ fn whole(replies: &[Reply]) -> Vec<Reply> {
                 before.events.extend(reply.events.iter().cloned());
                 (before.at, before.revision) = (reply.at, reply.revision);
             }
-            None => whole.push(reply.clone()),
+            None => joined.push(reply.clone()),
         }
     }
-    whole
+    joined
 }
 
 fn response(reply: &Reply) -> Value {

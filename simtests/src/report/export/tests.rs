@@ -159,19 +159,19 @@ fn edn_can_be_read_by_jepsens_checkers() {
     assert_eq!(Subject::of(&back.ops), Some(Subject::Register));
 }
 
-fn values(pieces: &[Piece], path: &str) -> Vec<Value> {
-    let piece = pieces.iter().find(|piece| piece.path == Path::new(path)).expect("the file is there");
-    let text = std::str::from_utf8(&piece.content).expect("it is text");
+fn values(files: &[ExportFile], path: &str) -> Vec<Value> {
+    let file = files.iter().find(|file| file.path == Path::new(path)).expect("the file is there");
+    let text = std::str::from_utf8(&file.content).expect("it is text");
     text.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect()
 }
 
 #[test]
 fn robustness_has_the_shape_of_etcds_reports() {
-    let (pieces, left_out) = robustness(&recording());
+    let (files, left_out) = robustness(&recording());
     assert_eq!(left_out, LeftOut { reads: 0, writes: 1, watchers: 0, expiries: 0 });
-    assert!(super::robustness::sentence(left_out).expect("something is").contains("cannot follow"));
-    assert_eq!(values(&pieces, LeftOut::FILE), [serde_json::json!(left_out)]);
-    let paths: Vec<&str> = pieces.iter().filter_map(|piece| piece.path.to_str()).collect();
+    assert!(super::robustness::remark(left_out).expect("something is").contains("cannot follow"));
+    assert_eq!(values(&files, LeftOut::FILE), [serde_json::json!(left_out)]);
+    let paths: Vec<&str> = files.iter().filter_map(|file| file.path.to_str()).collect();
     let expected = [
         "client-1/operations.json",
         "client-3/operations.json",
@@ -181,7 +181,7 @@ fn robustness_has_the_shape_of_etcds_reports() {
         "left-out.json",
     ];
     assert_eq!(paths, expected);
-    let operations = values(&pieces, "client-1/operations.json");
+    let operations = values(&files, "client-1/operations.json");
     let put = &operations[0]["Input"]["Txn"]["OperationsOnSuccess"][0];
     assert_eq!((&put["Type"], &put["Put"]["Key"]), (&Value::from("put-operation"), &Value::from("a")));
     assert_eq!(operations[0]["Output"]["Revision"], 2);
@@ -192,14 +192,14 @@ fn robustness_has_the_shape_of_etcds_reports() {
     );
     let streams: Vec<&Value> = operations.iter().map(|operation| &operation["ClientId"]).collect();
     assert_eq!(streams, [1, 1, 4]);
-    let nothing = &values(&pieces, "client-3/operations.json")[0];
+    let nothing = &values(&files, "client-3/operations.json")[0];
     assert_eq!(
         (&nothing["Output"]["Revision"], &nothing["Output"]["Range"]["Count"]),
         (&1.into(), &0.into())
     );
     assert_eq!(operations[2]["Output"]["Range"]["KVs"][0]["Value"]["Value"], NASTY);
     assert_eq!(super::robustness::fnv1a(b"foobar"), 0xbf9c_f968);
-    let watch = &values(&pieces, "client-100/watch.json")[0];
+    let watch = &values(&files, "client-100/watch.json")[0];
     assert_eq!((&watch["Request"]["WithPrefix"], &watch["Request"]["Revision"]), (&true.into(), &2.into()));
     let event = &watch["Responses"][0]["Events"][0];
     assert_eq!(
@@ -217,8 +217,8 @@ fn fragments_of_a_reply_are_joined() {
     replies.push(rest.clone());
     rest.events[0].kv.mod_revision = 3;
     replies.push(rest);
-    let (pieces, _) = robustness(&recording);
-    let watch = &values(&pieces, "client-100/watch.json")[0];
+    let (files, _) = robustness(&recording);
+    let watch = &values(&files, "client-100/watch.json")[0];
     let events = |n: usize| watch["Responses"][n]["Events"].as_array().map(Vec::len);
     assert_eq!((events(0), events(1), events(2)), (Some(2), Some(1), None));
 }
@@ -226,10 +226,10 @@ fn fragments_of_a_reply_are_joined() {
 #[test]
 fn a_recording_is_equal_after_saving_and_loading() {
     let recording = recording();
-    let (pieces, remark) = pieces(&recording, Format::Recording);
+    let (files, remark) = files(&recording, Format::Recording);
     assert_eq!(remark, None);
     let back =
-        Recording::parse(std::str::from_utf8(&pieces[0].content).expect("it is text")).expect("it parses");
+        Recording::parse(std::str::from_utf8(&files[0].content).expect("it is text")).expect("it parses");
     assert_eq!(back, Recording { files: Vec::new(), ..recording });
 }
 

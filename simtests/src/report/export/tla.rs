@@ -49,9 +49,9 @@ struct Writer {
     names: BTreeMap<u64, String>,
     starts: Vec<String>,
     lines: Vec<String>,
-    /// The specification's messages on their way: requests, and the answers that it gives to them. Its network repeats
-    /// none while a trace is validated.
-    sent: BTreeMap<String, u64>,
+    /// The specification's messages in flight, with their counts: requests, and its answers to them. Its network
+    /// repeats none while a trace is validated.
+    in_flight: BTreeMap<String, u64>,
 }
 
 pub fn raft_trace(steps: &[TracedStep]) -> RaftTrace {
@@ -156,7 +156,7 @@ impl Writer {
         let is_newer = m.term > before.term;
         let name = match kind(m) {
             MessageType::MsgApp | MessageType::MsgHeartbeat => {
-                if !self.arrives(&self.message(m).to_string()) {
+                if !self.take_in_flight(&self.message(m).to_string()) {
                     let server = &self.members[&member].server;
                     let handled = rest.iter().find(|next| matches!(next.step.point, Point::Handled));
                     let is_idle = handled.is_some_and(|next| {
@@ -170,7 +170,7 @@ impl Writer {
                         Err("a message that arrives twice has effects".into())
                     };
                 }
-                self.leaves(answer(&self.members[&member].server, m));
+                self.put_in_flight(answer(&self.members[&member].server, m));
                 "ReceiveAppendEntriesRequest"
             }
             MessageType::MsgVote => {
@@ -190,17 +190,17 @@ impl Writer {
                     let why = "it rejects a vote that the specification grants";
                     return if is_newer { Err(why.into()) } else { Ok(()) };
                 }
-                if !self.arrives(&self.message(m).to_string()) {
+                if !self.take_in_flight(&self.message(m).to_string()) {
                     return Ok(());
                 }
                 let term = m.term.max(before.term);
-                self.leaves(way("vote", (m.to, m.from), term, u64::from(!rejects)));
+                self.put_in_flight(answer_key("vote", (m.to, m.from), term, u64::from(!rejects)));
                 "ReceiveRequestVoteRequest"
             }
             // The specification does nothing with rejections and with answers of earlier terms.
             _ if m.term < before.term || (m.reject && !is_newer) => return Ok(()),
             MessageType::MsgVoteResp => {
-                if !self.arrives(&way("vote", (m.from, m.to), m.term, u64::from(!m.reject))) {
+                if !self.take_in_flight(&answer_key("vote", (m.from, m.to), m.term, u64::from(!m.reject))) {
                     return if is_newer { Err("a repeated vote has a newer term".into()) } else { Ok(()) };
                 }
                 "ReceiveRequestVoteResponse"
@@ -208,7 +208,7 @@ impl Writer {
             MessageType::MsgAppResp | MessageType::MsgHeartbeatResp => {
                 let (is_beat, matched) = (kind(m) == MessageType::MsgHeartbeatResp, m.index);
                 let name = if is_beat { "heartbeat" } else { "append" };
-                if !self.arrives(&way(name, (m.from, m.to), m.term, matched)) {
+                if !self.take_in_flight(&answer_key(name, (m.from, m.to), m.term, matched)) {
                     let is_known = !is_newer && (is_beat || matched <= before.acknowledged);
                     let why = "an acknowledgement covers what the specification acknowledges otherwise";
                     return if is_known { Ok(()) } else { Err(why.into()) };
@@ -221,22 +221,22 @@ impl Writer {
         Ok(())
     }
 
-    fn leaves(&mut self, message: String) {
-        *self.sent.entry(message).or_default() += 1;
+    fn put_in_flight(&mut self, message: String) {
+        *self.in_flight.entry(message).or_default() += 1;
     }
 
-    /// Whether this message is on its way.
-    fn arrives(&mut self, message: &str) -> bool {
-        let Some(left) = self.sent.get_mut(message).filter(|left| **left > 0) else { return false };
+    /// Removes a message from those in flight. False if it is not among them.
+    fn take_in_flight(&mut self, message: &str) -> bool {
+        let Some(left) = self.in_flight.get_mut(message).filter(|left| **left > 0) else { return false };
         *left -= 1;
         true
     }
 
     fn follows(&mut self, member: Slot, before: Before, after: &Variables) -> Result<(), String> {
-        let told = before.receiving;
+        let received = before.receiving;
         if after.ballot.term > before.term {
             let is_known = matches!(
-                told,
+                received,
                 Some(
                     MessageType::MsgApp
                         | MessageType::MsgAppResp
@@ -246,10 +246,10 @@ impl Writer {
                         | MessageType::MsgVoteResp
                 )
             );
-            let name = told.map_or("nothing", |kind| kind.as_str_name());
+            let name = received.map_or("nothing", |kind| kind.as_str_name());
             return if is_known { Ok(()) } else { Err(format!("it learns a term from {name}")) };
         }
-        let is_answered = matches!(told, Some(MessageType::MsgApp | MessageType::MsgHeartbeat));
+        let is_answered = matches!(received, Some(MessageType::MsgApp | MessageType::MsgHeartbeat));
         let leaves = matches!(before.role, RoleKind::Leader | RoleKind::Candidate);
         if leaves && !is_answered {
             self.line("BecomeFollower", member, None);
@@ -285,7 +285,7 @@ impl Writer {
             _ => return Ok(()),
         };
         let m = self.message(m);
-        self.leaves(m.to_string());
+        self.put_in_flight(m.to_string());
         self.line(name, member, Some(m));
         Ok(())
     }
@@ -377,8 +377,8 @@ fn kind(m: &Message) -> MessageType {
     MessageType::try_from(m.r#type).unwrap_or(MessageType::MsgHup)
 }
 
-/// The name of an answer on its way. `value`: the match index, or 1 for a vote.
-fn way(name: &str, (from, to): (u64, u64), term: u64, value: u64) -> String {
+/// Identifies an answer in flight. `value`: the match index, or 1 for a vote.
+fn answer_key(name: &str, (from, to): (u64, u64), term: u64, value: u64) -> String {
     format!("{name} {from:x} {to:x} {term} {value}")
 }
 
@@ -396,5 +396,5 @@ fn answer(server: &Server, m: &Message) -> String {
     } else {
         ("append", 0)
     };
-    way(name, (m.to, m.from), term, matched)
+    answer_key(name, (m.to, m.from), term, matched)
 }

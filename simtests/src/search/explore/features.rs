@@ -1,10 +1,10 @@
 //! The features of a plan: kinds of faults and settings. Rare bugs need two or three certain ones together, so a search
-//! prefers plans with combinations that have not run yet. That costs no run.
+//! prefers plans with combinations that have not run yet. Comparing plans costs no run.
 use crate::{plan::Plan, world::nemesis::FinalFault};
 use detcd_runtime_sim::{chance::mix, transcript::Stir};
 use std::fmt::Debug;
 
-/// Features, each once, and every pair of them, as numbers.
+/// The hashes of each feature of a plan, and of every pair of them.
 pub fn combinations(plan: &Plan) -> Vec<u64> {
     let features = features(plan);
     let mut all = features.clone();

@@ -1,5 +1,5 @@
-//! Notes what the members have begun and not finished: reads, entries, the repair of a log. A leader that changes
-//! meanwhile is what many rare bugs need.
+//! Notes what the members have begun and not finished: reads, entries, the repair of a log. Many rare bugs need a
+//! leader change during one of these.
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 use detcd_runtime_sim::Slot;
 use std::collections::{BTreeMap, BTreeSet};

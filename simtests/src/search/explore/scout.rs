@@ -34,7 +34,7 @@ struct Member {
     last: u64,
 }
 
-/// The kinds of situations. Their numbers differ.
+/// The kinds of situations. The number of a kind is mixed into the hash of a situation.
 #[derive(Clone, Copy)]
 enum Kind {
     Counted = 1,
@@ -48,7 +48,7 @@ enum Kind {
 }
 
 #[derive(Default)]
-struct Notes {
+struct Tracker {
     members: Vec<Member>,
     seen: BTreeMap<u64, u64>,
     /// Rare events of the last moments, and their times.
@@ -63,25 +63,25 @@ struct Notes {
 
 /// An observer that changes nothing. Clones share their notes.
 #[derive(Clone)]
-pub struct Scout(Arc<Mutex<Notes>>);
+pub struct Scout(Arc<Mutex<Tracker>>);
 
-/// Rare events that are combined with the next one.
+/// Maximum number of recent rare events that are combined with the next one.
 const RECENT_MAX: usize = 8;
 
 impl Scout {
     /// Two events are a combination if no more than `memory_ns` lies between them.
     pub fn new(members: usize, memory_ns: u64) -> Scout {
         let members = vec![Member::default(); members];
-        Scout(Arc::new(Mutex::new(Notes { members, memory_ns, ..Notes::default() })))
+        Scout(Arc::new(Mutex::new(Tracker { members, memory_ns, ..Tracker::default() })))
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
+    fn tracker(&self) -> MutexGuard<'_, Tracker> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// All situations, in the order of their numbers.
     pub fn sightings(&self) -> Vec<Sighting> {
-        self.notes().seen.iter().map(|(&situation, &at_ns)| Sighting { situation, at_ns }).collect()
+        self.tracker().seen.iter().map(|(&situation, &at_ns)| Sighting { situation, at_ns }).collect()
     }
 }
 
@@ -91,31 +91,31 @@ impl Observer for Scout {
         if world.is_calm {
             return;
         }
-        let notes = &mut *self.notes();
+        let tracker = &mut *self.tracker();
         match *what {
-            Happening::Sending { from, message, .. } => notes.sending(from, message, now),
-            Happening::Delivering { from, to, message } => notes.delivering(from, to, message, now),
+            Happening::Sending { from, message, .. } => tracker.sending(from, message, now),
+            Happening::Delivering { from, to, message } => tracker.delivering(from, to, message, now),
             Happening::Booting { member } => {
-                notes.members[member].role = Role::Follower;
-                notes.in_flight.booting(member);
+                tracker.members[member].role = Role::Follower;
+                tracker.in_flight.booting(member);
             }
-            Happening::Noted { member, line } => notes.in_flight.noted(member, line),
-            Happening::Died { member, .. } => notes.members[member].role = Role::Down,
+            Happening::Noted { member, line } => tracker.in_flight.noted(member, line),
+            Happening::Died { member, .. } => tracker.members[member].role = Role::Down,
             Happening::Answering { member, write, .. } => {
-                let newest = notes.members.iter().map(|member| member.term).max().unwrap_or_default();
-                let Member { role, term, .. } = notes.members[member];
+                let newest = tracker.members.iter().map(|member| member.term).max().unwrap_or_default();
+                let Member { role, term, .. } = tracker.members[member];
                 let state = role as u64 * 4 + u64::from(write) * 2 + u64::from(term < newest);
-                notes.saw(Kind::Answering, state, now);
+                tracker.saw(Kind::Answering, state, now);
             }
             _ => {}
         }
         for what in news {
-            notes.counted(what, now);
+            tracker.counted(what, now);
         }
     }
 }
 
-impl Notes {
+impl Tracker {
     fn saw(&mut self, kind: Kind, what: u64, at_ns: u64) {
         self.seen.entry(mix(kind as u64) ^ mix(what)).or_insert(at_ns);
     }
@@ -153,7 +153,7 @@ impl Notes {
         }
     }
 
-    /// Something begins, or an election meets what has begun.
+    /// Notes work that has just got in flight, and an election that happens while work is in flight.
     fn crossing(&mut self, from: Slot, kind: MessageType, message: &Message, now: u64) {
         self.in_flight.sending(from, message);
         let is_of_leader = matches!(kind, MessageType::MsgApp | MessageType::MsgHeartbeat);
@@ -181,7 +181,7 @@ impl Notes {
         self.begun = kinds;
     }
 
-    /// A message arrives: of an older or newer term, at a leader or a follower.
+    /// Notes the arrival of a message, by its type, its term and the roles at both ends.
     fn delivering(&mut self, from: Slot, to: Slot, message: &Message, now: u64) {
         self.in_flight.delivering(to, message);
         let (sender, receiver) = (self.members[from], self.members[to]);
@@ -201,7 +201,7 @@ impl Notes {
         self.saw(Kind::Arriving, what, now);
     }
 
-    /// One of the first times that this was counted.
+    /// Notes one of the first hits of a counter: alone, with the roles of the members, and after each recent event.
     fn counted(&mut self, what: &'static str, now: u64) {
         let what = Stir::of(what.as_bytes());
         self.saw(Kind::Counted, what, now);

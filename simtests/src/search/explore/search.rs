@@ -26,7 +26,7 @@ impl Attempt {
         run::plan(self.seed, options).branched(self.branches)
     }
 
-    /// Runs it and notes its situations.
+    /// Runs the attempt and notes the situations that it reaches.
     pub fn run(&self, options: Options) -> (Outcome, Vec<Sighting>) {
         let plan = self.plan(options);
         let scout = Scout::new(plan.settings.slots(), 2 * plan.settings.election.as_nanos());
@@ -36,9 +36,9 @@ impl Attempt {
 }
 
 /// A run that is worth branching.
-struct Entry {
+struct Parent {
     attempt: Attempt,
-    /// Its rarest situations.
+    /// The rarest situations of the run.
     sightings: Vec<Sighting>,
     /// The length of its transcript, which stands for its cost: the search must not depend on a clock.
     events: u64,
@@ -46,9 +46,9 @@ struct Entry {
     branched: u64,
 }
 
-/// A way to choose the next run.
+/// A strategy for choosing the next run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Strategy {
     /// The next seed, as without a search. Some failures need time without faults.
     Seed,
     /// A new seed with more faults.
@@ -57,33 +57,33 @@ enum Way {
     Branch { aims: bool },
 }
 
-impl Way {
-    fn of(attempt: &Attempt) -> Way {
+impl Strategy {
+    fn of(attempt: &Attempt) -> Strategy {
         match attempt.branches.last() {
-            None => Way::Seed,
-            Some(&Branch { at_us: 0, aims, .. }) => Way::New { aims },
-            Some(&Branch { aims, .. }) => Way::Branch { aims },
+            None => Strategy::Seed,
+            Some(&Branch { at_us: 0, aims, .. }) => Strategy::New { aims },
+            Some(&Branch { aims, .. }) => Strategy::Branch { aims },
         }
     }
 }
 
-/// Each way with the thousandths of the runs that it always gets. The others go to the ways that find most.
-const WAYS: [(Way, u64); 5] = [
-    (Way::Seed, 250),
-    (Way::New { aims: false }, 150),
-    (Way::New { aims: true }, 300),
-    (Way::Branch { aims: false }, 50),
-    (Way::Branch { aims: true }, 100),
+/// Each strategy with its fixed share of the runs, in thousandths.
+const STRATEGIES: [(Strategy, u64); 5] = [
+    (Strategy::Seed, 250),
+    (Strategy::New { aims: false }, 150),
+    (Strategy::New { aims: true }, 300),
+    (Strategy::Branch { aims: false }, 50),
+    (Strategy::Branch { aims: true }, 100),
 ];
-/// Thousandths of the runs that go to the ways that find most.
+/// The share of the runs, in thousandths, that is divided among the strategies by their yield.
 const SHIFTED_PERMILLE: u64 = 150;
-/// About so many runs of each way count for that.
+/// The yield of a strategy is a moving sum over about this many runs.
 const MEMORY: u64 = 32;
 
-/// The findings and the cost of the last runs of a way.
+/// The findings and the cost of the last runs of a strategy.
 #[derive(Clone, Copy, Default)]
 struct Yield {
-    /// Thousandths of situations that no run had reached before.
+    /// The number of situations that no run had reached before, times 1,000.
     situations: u64,
     events: u64,
 }
@@ -99,25 +99,25 @@ impl Yield {
     }
 }
 
-/// Places for combinations of features.
-const PLACES: usize = 1 << 17;
+/// The number of buckets in which combinations of features are counted.
+const BUCKETS: usize = 1 << 17;
 
-fn place(combination: u64) -> usize {
-    combination as usize % PLACES
+fn bucket(combination: u64) -> usize {
+    combination as usize % BUCKETS
 }
 
-/// The number of new seeds of which the one with the rarest plan runs.
+/// The number of new seeds that are compared; the one with the rarest plan runs.
 const CANDIDATES: u64 = 20;
-/// The same for the seeds of a branch.
+/// The number of seeds that are compared for a branch.
 const BRANCH_CANDIDATES: u64 = 5;
-/// Maximum number of runs to choose from.
-const ENTRIES_MAX: usize = 200;
+/// Maximum number of runs that are kept for branching.
+const PARENTS_MAX: usize = 200;
 /// Maximum number of situations kept for a run.
 const SIGHTINGS_MAX: usize = 16;
 /// The weight of a situation that one run reached.
 const WEIGHT: u64 = 1 << 20;
 
-/// A search. It depends on nothing but the results that it is told, and their order.
+/// A guided search. Its choices depend only on the results that it learns, and on their order.
 pub struct Search {
     rng: Rng,
     next_seed: u64,
@@ -125,12 +125,12 @@ pub struct Search {
     stride: u64,
     /// The number of runs that reached each situation.
     runs: BTreeMap<u64, u64>,
-    /// The number of plans that had each combination of features. Each choice asks for ten thousand of them, so they
-    /// have fixed places, which a few share.
+    /// The number of plans that had each combination of features. Each choice looks up ten thousand combinations, so
+    /// they are counted in buckets, which a few share.
     plans: Vec<u32>,
-    entries: Vec<Entry>,
-    /// In the order of `WAYS`.
-    yields: [Yield; WAYS.len()],
+    parents: Vec<Parent>,
+    /// The yield of each strategy, in the order of [`STRATEGIES`].
+    yields: [Yield; STRATEGIES.len()],
     attempts: u64,
     options: Options,
 }
@@ -142,33 +142,33 @@ impl Search {
             next_seed: first_seed,
             stride,
             runs: BTreeMap::new(),
-            plans: vec![0; PLACES],
-            entries: Vec::new(),
-            yields: [Yield::default(); WAYS.len()],
+            plans: vec![0; BUCKETS],
+            parents: Vec::new(),
+            yields: [Yield::default(); STRATEGIES.len()],
             attempts: 0,
             options,
         }
     }
 
-    /// The next run.
+    /// Chooses the next run.
     pub fn choose(&mut self) -> Attempt {
         let attempt = self.next();
         for combination in combinations(&attempt.plan(self.options)) {
-            self.plans[place(combination)] += 1;
+            self.plans[bucket(combination)] += 1;
         }
         attempt
     }
 
     fn next(&mut self) -> Attempt {
         self.attempts += 1;
-        let aims = match self.way() {
-            Way::Seed => {
+        let aims = match self.strategy() {
+            Strategy::Seed => {
                 let seed = self.next_seed;
                 self.next_seed = seed.wrapping_add(self.stride);
                 return Attempt { seed, branches: Branches::NONE };
             }
-            Way::New { aims } => aims,
-            Way::Branch { aims } => match self.branch(aims) {
+            Strategy::New { aims } => aims,
+            Strategy::Branch { aims } => match self.branch(aims) {
                 Some(attempt) => return attempt,
                 None => aims,
             },
@@ -187,25 +187,25 @@ impl Search {
         best.expect("there are candidates")
     }
 
-    fn way(&mut self) -> Way {
+    fn strategy(&mut self) -> Strategy {
         let yields = self.yields.map(Yield::per_event);
         let total = yields.iter().sum::<u64>().max(1);
-        let shifted = yields.iter().map(|of_way| SHIFTED_PERMILLE * of_way / total);
+        let shifted = yields.iter().map(|of_one| SHIFTED_PERMILLE * of_one / total);
         let weights: Vec<u64> =
-            WAYS.iter().zip(shifted).map(|((_, always), shifted)| always + shifted).collect();
-        WAYS[self.rng.weighted(&weights)].0
+            STRATEGIES.iter().zip(shifted).map(|((_, always), shifted)| always + shifted).collect();
+        STRATEGIES[self.rng.weighted(&weights)].0
     }
 
     /// A branch of an earlier run at one of its rarest situations: behind it, or, if the new faults aim, up to an
     /// election timeout before it.
     fn branch(&mut self, aims: bool) -> Option<Attempt> {
-        let weights: Vec<u64> = self.entries.iter().map(|entry| self.weight(entry)).collect();
+        let weights: Vec<u64> = self.parents.iter().map(|parent| self.weight(parent)).collect();
         if weights.iter().all(|&weight| weight == 0) {
             return None;
         }
-        let entry = self.rng.weighted(&weights);
-        self.entries[entry].branched += 1;
-        let Entry { attempt, sightings, .. } = &self.entries[entry];
+        let parent = self.rng.weighted(&weights);
+        self.parents[parent].branched += 1;
+        let Parent { attempt, sightings, .. } = &self.parents[parent];
         let weights: Vec<u64> = sightings.iter().map(|sighting| self.rarity(sighting)).collect();
         let seen_us = sightings[self.rng.weighted(&weights)].at_ns / 1_000;
         let at_us = if aims {
@@ -227,7 +227,7 @@ impl Search {
     /// How rare the combinations of a plan's features are, for its cost: a run with five members takes nearly twice as
     /// long as one with three.
     fn novelty(&self, attempt: &Attempt) -> u64 {
-        let runs = |combination| u64::from(self.plans[place(combination)]);
+        let runs = |combination| u64::from(self.plans[bucket(combination)]);
         let plan = attempt.plan(self.options);
         let rarity = combinations(&plan).into_iter().map(|combination| WEIGHT / (runs(combination) + 1));
         rarity.sum::<u64>() / plan.settings.members.max(3) as u64
@@ -238,19 +238,19 @@ impl Search {
     }
 
     /// Runs with rare situations are branched more often, long ones and those that have many branches less.
-    fn weight(&self, entry: &Entry) -> u64 {
-        let rarity: u64 = entry.sightings.iter().map(|sighting| self.rarity(sighting)).sum();
-        rarity / (entry.branched + 1) / (entry.events / 1_000 + 1)
+    fn weight(&self, parent: &Parent) -> u64 {
+        let rarity: u64 = parent.sightings.iter().map(|sighting| self.rarity(sighting)).sum();
+        rarity / (parent.branched + 1) / (parent.events / 1_000 + 1)
     }
 
-    /// Takes in what a run has reached.
+    /// Learns the situations that a run has reached.
     pub fn learn(&mut self, attempt: Attempt, events: u64, mut sightings: Vec<Sighting>) {
         for sighting in &sightings {
             *self.runs.entry(sighting.situation).or_default() += 1;
         }
         let new = sightings.iter().filter(|sighting| self.runs[&sighting.situation] == 1).count();
-        let way = Way::of(&attempt);
-        if let Some(number) = WAYS.iter().position(|&(known, _)| known == way) {
+        let strategy = Strategy::of(&attempt);
+        if let Some(number) = STRATEGIES.iter().position(|&(known, _)| known == strategy) {
             self.yields[number].add(new as u64, events);
         }
         sightings.sort_by_key(|sighting| self.runs[&sighting.situation]);
@@ -258,10 +258,10 @@ impl Search {
         if sightings.is_empty() {
             return;
         }
-        self.entries.push(Entry { attempt, sightings, events, branched: 0 });
-        if self.entries.len() > ENTRIES_MAX {
-            let least = (0..self.entries.len()).min_by_key(|&i| self.weight(&self.entries[i]));
-            self.entries.remove(least.unwrap_or_default());
+        self.parents.push(Parent { attempt, sightings, events, branched: 0 });
+        if self.parents.len() > PARENTS_MAX {
+            let least = (0..self.parents.len()).min_by_key(|&i| self.weight(&self.parents[i]));
+            self.parents.remove(least.unwrap_or_default());
         }
     }
 }

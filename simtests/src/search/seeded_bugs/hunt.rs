@@ -25,7 +25,7 @@ pub struct Effort {
     pub jobs: usize,
     /// How long to shrink the first failure.
     pub shrink: Option<Duration>,
-    /// Search instead of running one seed after another.
+    /// Whether to use guided search instead of one seed after another.
     pub explores: bool,
 }
 
@@ -45,18 +45,18 @@ pub struct Catch {
 
 /// All attempts to find one bug.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct Attempts {
     pub catches: Vec<Catch>,
     /// Seeds run by attempts that found nothing.
     pub missed_seeds: u64,
-    /// Their CPU time.
+    /// The CPU time of attempts that found nothing.
     #[serde(default)]
     pub missed_cpu_ns: u64,
     /// The smallest failing plan in one line, and its number of faults.
     pub smallest: Option<(String, u64)>,
 }
 
-impl Found {
+impl Attempts {
     /// Mean number of seeds per catch; None if some attempt failed.
     pub fn seeds_mean(&self) -> Option<f64> {
         let seeds: u64 = self.catches.iter().map(|catch| catch.seeds).sum();
@@ -64,8 +64,8 @@ impl Found {
     }
 }
 
-/// Results by the name of the bug.
-pub type Finds = BTreeMap<String, Found>;
+/// The attempts by the name of the bug.
+pub type AttemptsByBug = BTreeMap<String, Attempts>;
 
 /// The profile whose runs can reach the bug.
 pub fn profile(bug: SeededBug) -> Profile {
@@ -95,9 +95,9 @@ pub fn hunt(
     effort: Effort,
     options: impl Fn(SeededBug) -> Options + Sync,
     on_attempt: impl Fn(SeededBug, Result<&Catch, u64>) + Sync,
-) -> Finds {
+) -> AttemptsByBug {
     let next = AtomicUsize::new(0);
-    let finds: Mutex<Finds> = Mutex::default();
+    let finds: Mutex<AttemptsByBug> = Mutex::default();
     let items = bugs.len() * effort.catches as usize;
     std::thread::scope(|scope| {
         for _ in 0..effort.jobs.clamp(1, items.max(1)) {
@@ -118,22 +118,22 @@ pub fn hunt(
                         _ => None,
                     };
                     let mut finds = finds.lock().unwrap_or_else(PoisonError::into_inner);
-                    let found = finds.entry(bug.name().to_owned()).or_default();
+                    let attempts = finds.entry(bug.name().to_owned()).or_default();
                     match caught {
-                        Ok(catch) => found.catches.push(catch),
+                        Ok(catch) => attempts.catches.push(catch),
                         Err(Missed { cpu_ns }) => {
-                            found.missed_seeds += effort.seeds_max;
-                            found.missed_cpu_ns += cpu_ns;
+                            attempts.missed_seeds += effort.seeds_max;
+                            attempts.missed_cpu_ns += cpu_ns;
                         }
                     }
-                    found.smallest = found.smallest.take().or(smallest);
+                    attempts.smallest = attempts.smallest.take().or(smallest);
                 }
             });
         }
     });
     let mut finds = finds.into_inner().unwrap_or_else(PoisonError::into_inner);
-    for found in finds.values_mut() {
-        found.catches.sort_by_key(|catch| catch.seed);
+    for attempts in finds.values_mut() {
+        attempts.catches.sort_by_key(|catch| catch.seed);
     }
     finds
 }

@@ -1,6 +1,6 @@
 //! The page about seeded bugs: what each breaks, and how many seeds find it.
 use super::{
-    hunt::{Finds, Found},
+    hunt::{Attempts, AttemptsByBug},
     impossible::{IMPOSSIBLE, Impossible},
 };
 use detcd_core::SeededBug;
@@ -14,15 +14,15 @@ pub struct Figures {
     pub commands: Vec<String>,
     /// Maximum number of seeds for one catch.
     pub seeds_max: u64,
-    pub finds: Finds,
+    pub finds: AttemptsByBug,
     /// Results by consequences only, with triggered faults and without.
-    pub aimed: Finds,
-    pub unaimed: Finds,
+    pub aimed: AttemptsByBug,
+    pub unaimed: AttemptsByBug,
     /// Results of random seeds and of a search, measured together.
-    #[serde(default, skip_serializing_if = "Finds::is_empty")]
-    pub random: Finds,
-    #[serde(default, skip_serializing_if = "Finds::is_empty")]
-    pub explored: Finds,
+    #[serde(default, skip_serializing_if = "AttemptsByBug::is_empty")]
+    pub random: AttemptsByBug,
+    #[serde(default, skip_serializing_if = "AttemptsByBug::is_empty")]
+    pub explored: AttemptsByBug,
 }
 
 impl Figures {
@@ -37,9 +37,9 @@ impl Figures {
             (&mut self.random, earlier.random),
             (&mut self.explored, earlier.explored),
         ] {
-            for (name, found) in before {
-                let smallest = found.smallest.clone();
-                let now = now.entry(name).or_insert(found);
+            for (name, attempts) in before {
+                let smallest = attempts.smallest.clone();
+                let now = now.entry(name).or_insert(attempts);
                 // Keeps the smallest plan if this hunt did not shrink.
                 now.smallest = now.smallest.take().or(smallest);
             }
@@ -59,9 +59,9 @@ pub fn page(figures: &Figures, engine: &str) -> String {
          | bug | what it breaks | source | seeds |\n|---|---|---|---:|\n"
     );
     for bug in SeededBug::ALL {
-        if let Some(found) = figures.finds.get(bug.name()) {
+        if let Some(attempts) = figures.finds.get(bug.name()) {
             let source = if bug.seen_in().is_empty() { "own" } else { bug.seen_in() };
-            let (bug, what, seeds) = (bug.name(), bug.what(), seeds(found));
+            let (bug, what, seeds) = (bug.name(), bug.what(), seeds(attempts));
             writeln!(page, "| `{bug}` | {what} | {source} | {seeds} |").expect("a String takes everything");
         }
     }
@@ -108,26 +108,26 @@ fn explored(figures: &Figures) -> String {
 }
 
 /// Mean CPU time per catch, with that of attempts that found nothing. None if there was no catch.
-fn cpu_seconds(found: &Found) -> Option<f64> {
-    let cpu_ns = found.catches.iter().map(|catch| catch.cpu_ns).sum::<u64>() + found.missed_cpu_ns;
-    (!found.catches.is_empty()).then(|| cpu_ns as f64 / 1e9 / found.catches.len() as f64)
+fn cpu_seconds(attempts: &Attempts) -> Option<f64> {
+    let cpu_ns = attempts.catches.iter().map(|catch| catch.cpu_ns).sum::<u64>() + attempts.missed_cpu_ns;
+    (!attempts.catches.is_empty()).then(|| cpu_ns as f64 / 1e9 / attempts.catches.len() as f64)
 }
 
-fn seeds(found: &Found) -> String {
-    match (found.seeds_mean(), estimate(found)) {
+fn seeds(attempts: &Attempts) -> String {
+    match (attempts.seeds_mean(), estimate(attempts)) {
         (Some(mean), _) => format!("{mean:.1}"),
         (None, Some(about)) => format!("about {about:.0}"),
-        (None, None) => format!("> {}", found.missed_seeds),
+        (None, None) => format!("> {}", attempts.missed_seeds),
     }
 }
 
 /// Seeds per catch, counting those of attempts that found nothing.
-fn estimate(found: &Found) -> Option<f64> {
-    let ran = found.catches.iter().map(|catch| catch.seeds).sum::<u64>() + found.missed_seeds;
-    (!found.catches.is_empty()).then(|| ran as f64 / found.catches.len() as f64)
+fn estimate(attempts: &Attempts) -> Option<f64> {
+    let ran = attempts.catches.iter().map(|catch| catch.seeds).sum::<u64>() + attempts.missed_seeds;
+    (!attempts.catches.is_empty()).then(|| ran as f64 / attempts.catches.len() as f64)
 }
 
-fn gain(with: &Found, without: &Found) -> String {
+fn gain(with: &Attempts, without: &Attempts) -> String {
     match (estimate(with), estimate(without)) {
         (Some(with), Some(without)) => format!("{:.1} times", without / with),
         (Some(with), None) => format!("more than {:.0} times", (without.missed_seeds as f64 / with).floor()),
@@ -140,7 +140,8 @@ mod tests {
     use super::{super::hunt::Catch, *};
 
     fn found(seeds_max: u64, name: &str, missed_seeds: u64) -> Figures {
-        let finds = Finds::from([(name.to_owned(), Found { missed_seeds, ..Found::default() })]);
+        let finds =
+            AttemptsByBug::from([(name.to_owned(), Attempts { missed_seeds, ..Attempts::default() })]);
         let commands = vec![format!("hunt {name}")];
         Figures {
             commands,
@@ -166,7 +167,7 @@ mod tests {
     fn attempts_that_found_nothing_count_in_the_estimate() {
         let found = |seeds: &[u64], missed_seeds| {
             let catch = |seeds: &u64| Catch { seed: 0, seeds: *seeds, cpu_ns: 0, checker: String::new() };
-            Found { catches: seeds.iter().map(catch).collect(), missed_seeds, ..Found::default() }
+            Attempts { catches: seeds.iter().map(catch).collect(), missed_seeds, ..Attempts::default() }
         };
         let aimed = found(&[50, 150], 0);
         for (without, told, gain_told) in [
