@@ -1,5 +1,5 @@
 //! The messages of .proto files, as far as it takes to name the fields of an encoded message.
-use crate::check::protobuf::{Value, fields};
+use prost::encoding::{WireType, decode_key, decode_varint};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
@@ -72,27 +72,29 @@ impl Schema {
     }
 
     /// Adds the fields that are set in an encoded message, and in those inside it.
-    pub fn read(&self, message: &str, bytes: &[u8], sent: &mut Sent) {
-        let read = fields(bytes, |number, value| {
-            let field = &self.messages[message][&number];
-            match value {
-                Value::Number(number) => self.note(message, field, Some(number), sent),
-                Value::Bytes(inside) => {
-                    if let Some(fields) = self.messages.get(&field.kind) {
-                        self.read(&field.kind, inside, sent);
-                        if fields.is_empty() {
-                            sent.insert((field.kind.clone(), String::new(), None));
-                        }
-                    }
-                    // Repeated enums are packed, and all values are below 128.
-                    for &value in inside.iter().filter(|_| self.enums.contains_key(&field.kind)) {
-                        self.note(message, field, Some(value.into()), sent);
-                    }
-                    self.note(message, field, None, sent);
+    pub fn read(&self, message: &str, mut bytes: &[u8], sent: &mut Sent) {
+        while !bytes.is_empty() {
+            let (number, wire_type) = decode_key(&mut bytes).unwrap();
+            let field = &self.messages[message][&u64::from(number)];
+            let value = decode_varint(&mut bytes).unwrap();
+            if wire_type == WireType::Varint {
+                self.note(message, field, Some(value), sent);
+                continue;
+            }
+            assert_eq!(wire_type, WireType::LengthDelimited, "requests have no fields of fixed size");
+            let inside = bytes.split_off(..value as usize).unwrap();
+            if let Some(fields) = self.messages.get(&field.kind) {
+                self.read(&field.kind, inside, sent);
+                if fields.is_empty() {
+                    sent.insert((field.kind.clone(), String::new(), None));
                 }
             }
-        });
-        read.expect("requests have no fields of fixed size");
+            // Repeated enums are packed, and all values are below 128.
+            for &value in inside.iter().filter(|_| self.enums.contains_key(&field.kind)) {
+                self.note(message, field, Some(value.into()), sent);
+            }
+            self.note(message, field, None, sent);
+        }
     }
 
     fn note(&self, message: &str, field: &Field, value: Option<u64>, sent: &mut Sent) {
