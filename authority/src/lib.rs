@@ -29,7 +29,7 @@ const READ_BYTES: usize = 4096;
 pub struct LenientAuthority<C> {
     connection: C,
     parser: Parser,
-    /// Bytes read and not passed on.
+    /// Bytes that were read and not yet passed on.
     held: Vec<u8>,
     /// The number of held bytes that can be passed on.
     free: usize,
@@ -73,7 +73,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for LenientAuthority<C> {
                 let mut more = ReadBuf::new(&mut bytes);
                 ready!(Pin::new(&mut this.connection).poll_read(context, &mut more))?;
                 this.held.extend_from_slice(more.filled());
-                // Position the end of the connection no more bytes can follow.
+                // No more bytes can follow the end of the connection.
                 waits = !more.filled().is_empty();
             }
             this.free = this.parser.repair(&mut this.held, waits);

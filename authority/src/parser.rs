@@ -1,4 +1,4 @@
-//! A streaming parser that finds the values of `:authority` in the header parser of an HTTP/2 connection.
+//! A streaming parser that finds the values of `:authority` in the header blocks of an HTTP/2 connection.
 use super::{PREFACE, value::repair};
 use std::ops::Range;
 
@@ -10,9 +10,9 @@ const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
 const AUTHORITY: &[u8] = b":authority";
-/// The name in HPACK's Huffman code.
+/// The name `:authority` in HPACK's Huffman code.
 const AUTHORITY_HUFFMAN: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
-/// The name's index in HPACK's static table, and the size of that table.
+/// The index of `:authority` in HPACK's static table, and the size of that table.
 const AUTHORITY_INDEX: u64 = 1;
 const STATIC_ENTRIES: u64 = 61;
 

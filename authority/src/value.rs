@@ -12,7 +12,7 @@ const END: usize = 256;
 /// Symbols in the order of their codes, up to the last one that an authority can contain.
 const LETTERS: &[u8] =
     b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ!\"()?'+|#>\0$@[]~";
-/// Stands for all other symbols.
+/// The decoder returns this for every symbol that is not in `LETTERS`.
 const OTHER: u8 = b' ';
 
 /// A symbol, its code and the code's length in bits, and a second code. They differ by eight bits, so a mix of the two

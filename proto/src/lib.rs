@@ -8,6 +8,8 @@
 //! and `etcdserverpb::{Metadata, Request}`) write every scalar even when zero, as etcd does; only `Option` fields
 //! can be absent. Field names are etcd's in snake case (`memberID` is `member_id`, `peerURLs` is `peer_urls`); JSON
 //! names are those of the .proto files.
+//!
+//! This crate is internal to detcd, and its interface can change.
 
 #![no_std]
 #![forbid(unsafe_code)]

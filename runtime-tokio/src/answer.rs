@@ -32,7 +32,7 @@ pub fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("structs of text and numbers serialize")
 }
 
-/// The answer of `/health`, by the reason why the server is not healthy.
+/// The response of `/health`. The error is the reason why the server is not healthy.
 pub fn health(outcome: Result<(), String>) -> Answer {
     match outcome {
         Ok(()) => {

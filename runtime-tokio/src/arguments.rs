@@ -8,12 +8,12 @@ pub fn arguments() -> Vec<String> {
     without_passwords(env::args_os().map(|word| word.to_string_lossy().into_owned()))
 }
 
-/// The value of a flag or of its variable, if it may be shown.
+/// The part of a flag's or variable's value that may be shown: passwords are left out.
 pub fn shown<'a>(name: &str, value: &'a str) -> &'a str {
     let name = name.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
     match name.trim_start_matches("etcd-") {
         "discovery-password" => HIDDEN,
-        // A password can follow.
+        // A password can follow the name, after a colon.
         "discovery-user" => value.split(':').next().unwrap_or_default(),
         _ => value,
     }

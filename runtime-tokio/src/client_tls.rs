@@ -23,7 +23,7 @@ impl ClientTls {
         ClientTls::open_checked(files, |_| Ok(()))
     }
 
-    /// `check` can reject files each time before they are read.
+    /// Like `open`, but `check` runs before each reading of the files and can reject them.
     pub fn open_checked(
         files: &ClientFiles,
         check: impl Fn(&ClientFiles) -> Result<(), String> + Send + Sync + 'static,

@@ -20,7 +20,7 @@ impl Clock {
     }
 
     pub fn instant(&self, at: Moment) -> Instant {
-        // The platform's clock cannot express the moment: use a year from now.
+        // The wait for a moment that the platform's clock cannot express: one year.
         const FAR: Duration = Duration::from_secs(60 * 60 * 24 * 365);
         self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR)
     }

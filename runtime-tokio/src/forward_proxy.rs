@@ -11,17 +11,17 @@ use tokio::{
 
 /// Maximum size of a proxy's answer, without its body, in bytes.
 const HEAD_MAX: usize = 8192;
-/// Ports of URLs that name none.
+/// The port of a proxy whose URL has none.
 const PORT: u16 = 80;
 const SECURE_PORT: u16 = 443;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Proxies {
-    /// For plain HTTP.
+    /// The proxy for plain HTTP.
     plain: Option<Proxy>,
-    /// For HTTP over TLS, and for gRPC with and without TLS.
+    /// The proxy for HTTP over TLS, and for gRPC with and without TLS.
     secure: Option<Proxy>,
-    /// `NO_PROXY`.
+    /// The entries of `NO_PROXY`.
     direct: Vec<Exception>,
 }
 
@@ -37,14 +37,14 @@ enum Exception {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Proxy {
     scheme: String,
-    /// As in the URL: the port can be missing.
+    /// Host and port as in the URL: the port can be missing.
     authority: String,
     /// The value of `Proxy-Authorization`.
     pub credentials: Option<HeaderValue>,
 }
 
 impl Proxies {
-    /// Read once, as in Go.
+    /// The proxies of the environment, which is read only once, as in Go.
     pub fn of_environment() -> &'static Proxies {
         static PROXIES: OnceLock<Proxies> = OnceLock::new();
         PROXIES.get_or_init(|| Proxies::parse(|name| std::env::var(name).ok()))
@@ -152,7 +152,7 @@ fn exception(entry: &str) -> Option<Exception> {
 }
 
 impl Proxy {
-    /// `None` without a host. A URL without a scheme is one of HTTP.
+    /// Parses a proxy's URL; `None` if it has no host. The default scheme is HTTP.
     fn parse(url: &str) -> Option<Proxy> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let whole = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -209,7 +209,7 @@ impl Proxy {
         }
         request.extend(b"\r\n");
         stream.write_all(&request).await?;
-        // Byte by byte, because the target's first bytes can follow at once.
+        // Reads byte by byte, because the target's first bytes can follow the proxy's response at once.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_MAX {
             head.push(stream.read_u8().await?);

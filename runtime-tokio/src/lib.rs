@@ -1,5 +1,7 @@
 //! The driver's [`Runtime`](detcd_driver::Runtime) for production: tokio for tasks and sockets, ordinary files, etcd's peer
 //! protocol between members, gRPC and HTTP for clients. Protocol decisions belong to the core, not here.
+//!
+//! This crate is internal to detcd, and its interface can change.
 
 pub mod answer;
 pub mod arguments;
@@ -60,7 +62,7 @@ pub fn serve_peers(
     start_serving_peers(listener.into(), security, opening, stopping)
 }
 
-/// Without a type parameter, so that this crate compiles the code behind the box.
+/// Has no type parameter, so that this crate compiles the code behind the box.
 fn start_serving_peers(
     listener: socket::Listener,
     security: tls::Security,

@@ -9,7 +9,7 @@ use std::fmt;
 /// names of fields at compile time only.
 pub const FIELDS: &str = "fields";
 
-/// For text of our own. Text that a caller or a peer can choose belongs into fields, with the macros of `tracing`.
+/// Logs a fixed text. Text that a client or a peer can choose belongs in fields, with the macros of `tracing`.
 pub fn log(level: Level, text: fmt::Arguments<'_>) {
     match level {
         Level::Debug => tracing::debug!("{text}"),

@@ -38,11 +38,12 @@ impl Hashers {
 
     /// The permit belongs to the blocking task: a cancelled caller does not free its core early.
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let place = self.0.clone().acquire_owned().await;
-        let place = place.unwrap_or_else(|AcquireError { .. }| unreachable!("the semaphore is never closed"));
+        let permit = self.0.clone().acquire_owned().await;
+        let permit =
+            permit.unwrap_or_else(|AcquireError { .. }| unreachable!("the semaphore is never closed"));
         let task = spawn_blocking(move || {
             let done = work();
-            drop(place);
+            drop(permit);
             done
         });
         task.await.expect("the work does not panic, and is not cancelled")

@@ -11,14 +11,14 @@ use std::{
 };
 use tokio::{runtime::Handle, time::timeout};
 
-/// Maximum number of bytes that are read for nothing. The largest request of the default settings is shorter, as JSON too.
+/// Maximum number of bytes that are read and discarded. The largest request of the default settings is shorter, as JSON too.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum time for that.
+/// Maximum time for discarding the rest of a body.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The rest is read in the background once this is dropped.
+/// A request body whose rest is read in the background once it is dropped.
 pub struct ReadToEnd {
-    /// `None` after the end.
+    /// `None` once the body has ended.
     body: Option<Incoming>,
     /// The client sends the body only if the server asks for it, which the first read does.
     is_on_request: bool,

@@ -1,6 +1,6 @@
-//! `--record`: the files of the flight recorder ([`detcd_driver::recorder`]).
+//! `--record`: writes the files of a recording ([`detcd_driver::recorder`]).
 //!
-//! A thread writes them. The member only appends to a buffer in memory: it never waits for this disk, and a recording that
+//! A thread writes them. The member only appends to a buffer in memory and never waits for this disk. A recording that
 //! cannot keep up, or meets an error, ends with a line in the log.
 mod files;
 #[cfg(test)]
@@ -21,27 +21,27 @@ use std::{
 };
 
 const THREAD: &str = "recorder";
-/// The thread looks for records this often. Waking it for each turn would cost the member more than the records do.
+/// The thread polls for records at this interval. Waking it for each turn would cost the member more than the records do.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// Records that may wait for the disk, in bytes. A large state takes some seconds to write.
+/// Maximum size of the records that wait for the disk, in bytes. A large state takes some seconds to write.
 const WAITING_MAX: usize = 256 << 20;
-/// States that may wait. Each keeps a version of the member's data in memory.
+/// Maximum number of states that wait for the disk. Each keeps a version of the member's data in memory.
 const STATES_MAX: usize = 8;
-/// The time that a process which ends grants the thread.
+/// The time that the thread gets for its last writes when the process ends.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// The oldest files are removed when all have more bytes.
+    /// The oldest files are removed when all files together have more bytes than this.
     pub bytes_max: u64,
-    /// Files whose last record is older are removed. Zero: none is too old.
+    /// Files whose last record is older than this are removed. Zero sets no limit.
     pub age_max: Duration,
     /// Clients' values, passwords and tokens are replaced by stand-ins.
     pub hides_values: bool,
 }
 
-/// A recording under way. Clones are handles to the same one.
+/// Writes one recording. Clones are handles to the same recorder.
 #[derive(Clone)]
 pub struct Recorder(Arc<Shared>);
 
@@ -57,10 +57,10 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     items: Vec<Item>,
-    /// The bytes and the states in `items`.
+    /// The number of bytes and of states in `items`.
     waiting: usize,
     states: usize,
-    /// A buffer that was written, for the next records.
+    /// An emptied buffer, reused for the next records.
     spare: Vec<u8>,
     is_ending: bool,
     is_done: bool,
@@ -104,7 +104,7 @@ impl Recorder {
         Ok(Recorder(shared))
     }
 
-    /// The end that the driver writes to.
+    /// The sink that the driver writes to.
     pub fn recording(&self) -> Recording {
         let hidden_by = self.0.hides_values.then(|| {
             let mut key = [0; 32];
@@ -116,13 +116,13 @@ impl Recorder {
         Recording { sink: Box::new(Port(self.0.clone())), hidden_by }
     }
 
-    /// Writes what waits, and ends. The last turns are those that explain the end of a member.
+    /// Writes the waiting records and ends the recording. The last turns are those that explain why a member ended.
     pub fn finish(&self) {
         self.0.finish();
     }
 }
 
-/// Whether this thread only records. A panic in it ends the recording and not the process.
+/// Whether this is the recorder's thread. A panic in it ends the recording and not the process.
 pub fn is_recording_thread() -> bool {
     thread::current().name() == Some(THREAD)
 }
@@ -147,13 +147,13 @@ impl Shared {
         }
     }
 
-    /// Nothing is taken any more.
+    /// Accepts no further records.
     fn close(&self) {
         self.demand.store(NOTHING, Ordering::Relaxed);
         let ended = Queue { is_done: true, ..Queue::default() };
         let rest = mem::replace(&mut *lock(&self.queue), ended);
         self.done.notify_all();
-        // The member may wait for the lock, and a state takes time to drop.
+        // Dropped outside the lock: the member may wait for it, and a state takes time to drop.
         drop(rest);
     }
 }
@@ -219,13 +219,13 @@ impl Writer {
     fn run(&mut self) {
         loop {
             thread::sleep(INTERVAL);
-            // The member is gone, so the queue has its last records.
+            // If the member has dropped its handles, the queue already has its last records.
             let is_abandoned = Arc::strong_count(&self.shared) == 1;
             let mut queue = lock(&self.shared.queue);
             let (items, is_ending) = (mem::take(&mut queue.items), queue.is_ending);
             drop(queue);
             let is_last = is_ending || is_abandoned;
-            // Nothing is written behind a gap.
+            // A recording that has lost records writes nothing after the gap.
             if self.shared.demand.load(Ordering::Relaxed) != NOTHING {
                 let mut written = self.write(items);
                 if written.is_ok() && is_last {
@@ -278,5 +278,5 @@ impl Writer {
     }
 }
 
-/// The largest buffer that is used again.
+/// Maximum capacity of a buffer that is reused, in bytes.
 const SPARE: usize = 4 << 20;

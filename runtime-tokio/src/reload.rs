@@ -34,7 +34,7 @@ type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 /// The last attempt to read the files.
 struct Attempt<E> {
-    /// Taken before reading, so that a later change is noticed.
+    /// The stamps of the files, taken before reading, so that a later change is noticed.
     stamps: Vec<Stamp>,
     error: Option<E>,
     /// Number of attempts with this error.
@@ -129,7 +129,8 @@ pub trait Reload: Send + Sync {
     }
 }
 
-/// Looks for changes every second, on a thread of its own that ends on drop. A request is answered when it is done.
+/// Looks for changes every second, on a thread of its own that ends on drop. The thread answers a request once it has
+/// reloaded.
 pub struct Reloader(mpsc::Sender<oneshot::Sender<()>>);
 
 impl Reloader {
@@ -163,7 +164,7 @@ impl Reloader {
     }
 }
 
-/// `warned`: the number of warnings given so far for a file's certificate.
+/// Warns of certificates that expire soon. `warned`: the number of warnings given so far for a file's certificate.
 fn warn_of_expiry(items: &[Arc<dyn Reload>], warned: &mut BTreeMap<(String, u64), usize>, now_secs: u64) {
     for Expiry { file, at_secs } in items.iter().flat_map(|item| item.expiries()) {
         let left_secs = at_secs.saturating_sub(now_secs);

@@ -16,9 +16,9 @@ use std::{future::Future, hash::BuildHasher as _, sync::Arc};
 
 /// Clock, disk, network and threads. Cheap to clone.
 #[derive(Clone)]
-pub struct Tokio(Arc<Parts>);
+pub struct Tokio(Arc<Shared>);
 
-struct Parts {
+struct Shared {
     clock: Clock,
     disk: DataDir,
     net: Net,
@@ -32,10 +32,10 @@ impl Tokio {
         Tokio::recorded(disk, net, reactors, None)
     }
 
-    /// With a recorder for the member that starts on it.
+    /// A runtime with a recorder for the member that starts on it.
     pub fn recorded(disk: DataDir, net: Net, reactors: Arc<Reactors>, recorder: Option<Recorder>) -> Tokio {
         let (clock, hashers) = (Clock::start(), Hashers::default());
-        Tokio(Arc::new(Parts { clock, disk, net, reactors, hashers, recorder }))
+        Tokio(Arc::new(Shared { clock, disk, net, reactors, hashers, recorder }))
     }
 
     pub fn reactors(&self) -> &Reactors {
@@ -77,14 +77,14 @@ impl Runtime for Tokio {
     }
 
     async fn sleep_until(&self, at: Moment) {
-        // A timer rounds up to the next millisecond, which is far longer than a slice of work behind the writes.
+        // A timer would round up to the next millisecond, which is far longer than one slice of background work.
         if at <= self.now() {
             return self.yield_now().await;
         }
         tokio::time::sleep_until(self.0.clock.instant(at).into()).await;
     }
 
-    /// Connections are served in between, which a task that wakes itself does not ensure.
+    /// Lets the reactor serve connections in between. A task that only wakes itself does not ensure that.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }

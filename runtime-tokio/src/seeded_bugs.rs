@@ -23,7 +23,7 @@ fn sync_takes() -> Option<Duration> {
     })
 }
 
-/// Written and not yet synced.
+/// The bytes that were written and not yet synced.
 #[derive(Default)]
 pub struct Unsynced(Vec<u8>);
 

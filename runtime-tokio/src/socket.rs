@@ -59,7 +59,7 @@ pub(crate) fn go_text(error: &io::Error) -> String {
 #[derive(Debug)]
 pub enum Listener {
     Tcp(TcpListener),
-    // Dropped in this order: while the socket is open, no other file can reuse the inode.
+    // The fields are dropped in this order: while the socket is open, no other file can reuse the inode.
     Unix(SocketFile, UnixListener),
 }
 
@@ -127,11 +127,11 @@ pub enum Stream {
 #[derive(Debug)]
 pub struct Secured {
     stream: TlsStream<Greeted<Stream>>,
-    /// Of the client's verified certificate.
+    /// The common name in the client's verified certificate.
     common_name: Option<Arc<str>>,
 }
 
-/// A connection between two reactors.
+/// A connection that is being moved from one reactor to another.
 #[derive(Debug)]
 pub enum Detached {
     Tcp(std::net::TcpStream),
@@ -227,19 +227,19 @@ impl AsyncRead for Stream {
     }
 }
 
-/// A connection that takes what is written in one turn in parts.
+/// A connection to which the bytes of one turn can be written in several parts.
 pub trait SendParts: AsyncWrite {
-    /// Whether the system joins the packets of parts.
+    /// Whether the kernel joins the parts into full packets.
     fn joins_parts(&self) -> bool;
 
-    /// Writes bytes that others follow in this turn. The system sends full packets and keeps the rest.
+    /// Writes bytes that others follow in this turn. The kernel sends full packets and holds back the rest.
     fn poll_send_part(
         &mut self,
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>>;
 
-    /// Sends the rest that the system has kept.
+    /// Sends the rest that the kernel holds back.
     fn send_rest(&mut self) -> io::Result<()>;
 }
 

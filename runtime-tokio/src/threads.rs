@@ -22,13 +22,13 @@ use tokio::{
 static TIDY: OnceLock<fn()> = OnceLock::new();
 const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Every thread that starts after this calls `tidy` now and then, between its tasks. An allocator keeps free memory for
-/// each thread, and only the thread itself can give it back.
+/// Every thread that starts after this calls `tidy` periodically, between its tasks. An allocator keeps free memory for each
+/// thread, and only the thread itself can give it back.
 pub fn tidy_with(tidy: fn()) {
     TIDY.set(tidy).expect("a program says this once");
 }
 
-/// Tidies the thread that runs this. Never ends.
+/// Calls the function of [`tidy_with`] periodically on the current thread. Never ends.
 pub async fn keep_tidy() {
     let Some(tidy) = TIDY.get() else { return pending().await };
     loop {
@@ -68,7 +68,7 @@ impl Reactors {
         Ok(Reactors { handles, next: AtomicUsize::new(0), _stop: stops })
     }
 
-    /// Round robin.
+    /// The next reactor, round robin.
     pub fn pick(&self) -> &Handle {
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.handles.len();
         self.handles.get(number).expect("a remainder is below the length, and there is at least one reactor")
@@ -90,17 +90,17 @@ pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'stati
 /// Work on more bytes than this would hold up the other connections of a reactor.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 
-/// Work on other threads at the same time. More would compete with the core and the log, and hold more memory.
-static PLACES: Semaphore = Semaphore::const_new(4);
+/// Limits how many jobs run on other threads at once. More would compete with the core and the log, and hold more memory.
+static PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// Does work that takes time in proportion to this many bytes: at once if there are few, else on another thread.
 pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
     if bytes <= SHORT_BYTES_MAX {
         return work();
     }
-    let place = PLACES.acquire().await.expect("nothing closes it");
+    let permit = PERMITS.acquire().await.expect("nothing closes it");
     let work = move || {
-        let _place = place;
+        let _place = permit;
         work()
     };
     spawn_blocking(work).await.expect("the work does not panic, and is not cancelled")

@@ -14,28 +14,28 @@ use std::net::IpAddr;
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub der: Vec<u8>,
-    /// From 1 to 3.
+    /// The version of X.509, from 1 to 3.
     pub version: i64,
-    /// The bytes of the number without its sign.
+    /// The bytes of the serial number, without its sign.
     pub serial: Vec<u8>,
     /// The last common name of the subject; empty if it has none.
     pub common_name: String,
     pub(crate) organization: String,
-    /// Seconds since 1970.
+    /// The beginning and the end of the validity, in seconds since 1970.
     pub not_before: i64,
     pub not_after: i64,
-    /// The ends of the validity, for errors.
+    /// The same times with their zones, for error texts.
     pub(crate) validity: [Time; 2],
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
     pub(crate) emails: Vec<String>,
     pub(crate) uris: Vec<String>,
-    /// The extension that holds the names above.
+    /// The raw extension from which the DNS names, addresses, emails and URIs were read.
     pub(crate) alternative_names: Option<Vec<u8>>,
-    /// In DER.
+    /// The subject's name in DER.
     pub subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
-    /// With its algorithm, in DER.
+    /// The public key with its algorithm, in DER.
     pub public_key_info: Vec<u8>,
     /// `None` for an unknown algorithm.
     pub(crate) public_key: Option<PublicKey>,
@@ -44,7 +44,7 @@ pub struct Certificate {
     pub(crate) signature: Vec<u8>,
     pub(crate) basic_constraints: Option<BasicConstraints>,
     pub(crate) may_sign_certificates: bool,
-    /// Empty for all.
+    /// The extended key usages; empty permits all.
     pub(crate) uses: Vec<Use>,
     pub(crate) constraints: Option<Constraints>,
     pub(crate) policies: Policies,
@@ -53,7 +53,7 @@ pub struct Certificate {
     pub(crate) has_unknown_critical_extension: bool,
 }
 
-/// Moves bits that end before the last byte does to its end.
+/// Shifts a bit string to the right, so that its unused bits are at the beginning.
 fn right_align((bytes, unused): (&[u8], u8)) -> Vec<u8> {
     let mut before = 0u16;
     let shifted = bytes.iter().map(|byte| {

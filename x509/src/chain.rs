@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Bounds the work for certificates with many issuers of the same name.
 const SIGNATURE_CHECKS_MAX: u32 = 100;
 
-/// RFC 5280 permits 20 bytes.
+/// Maximum length of a serial number in an error text. RFC 5280 permits 20 bytes.
 const SHOWN_SERIAL_MAX: usize = 64;
 
 const TOO_MANY_CHECKS: &str =
@@ -41,7 +41,7 @@ impl Pool {
         self.known.contains(&certificate.der)
     }
 
-    /// Those with the issuer's name, the most probable ones first: their key has the id that the certificate names.
+    /// The certificates with the name of `of`'s issuer. Those whose key has the id that `of` names come first.
     fn issuers(&self, of: &Certificate) -> Vec<&Certificate> {
         let named = self.by_subject.get(&of.issuer).into_iter().flatten();
         let mut issuers: Vec<&Certificate> = named.map(|index| &self.certificates[*index]).collect();
@@ -55,8 +55,8 @@ impl Pool {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Between,
+enum IssuerRole {
+    Intermediate,
     Trusted,
 }
 
@@ -115,10 +115,10 @@ pub fn verify(
     })
 }
 
-/// Whether the certificate can stand above `chain`, or at its beginning without a place.
+/// Checks that the certificate can be the next issuer of `chain`, or its leaf if it has no role as an issuer.
 fn check(
     certificate: &Certificate,
-    place: Option<Place>,
+    role: Option<IssuerRole>,
     chain: &[&Certificate],
     now: i64,
 ) -> Result<(), Error> {
@@ -127,7 +127,9 @@ fn check(
     }
     certificate.check_time(now)?;
     let constraints = certificate.basic_constraints;
-    if place == Some(Place::Between) && !constraints.is_some_and(|constraints| constraints.is_authority) {
+    if role == Some(IssuerRole::Intermediate)
+        && !constraints.is_some_and(|constraints| constraints.is_authority)
+    {
         return Err(Error::new("x509: certificate is not authorized to sign other certificates"));
     }
     // The leaf does not count.
@@ -141,16 +143,17 @@ fn check(
 }
 
 impl<'a> Search<'a> {
-    /// Adds all chains that begin like this one.
+    /// Adds all complete chains that begin with `chain`.
     fn extend(&mut self, chain: &[&'a Certificate]) -> Result<(), Error> {
         let Some(last) = chain.last() else { return Ok(()) };
         let (trusted, shown) = (self.trusted, self.shown);
-        let issuers = trusted.issuers(last).into_iter().map(|issuer| (issuer, Place::Trusted));
-        let issuers = issuers.chain(shown.issuers(last).into_iter().map(|issuer| (issuer, Place::Between)));
+        let issuers = trusted.issuers(last).into_iter().map(|issuer| (issuer, IssuerRole::Trusted));
+        let issuers =
+            issuers.chain(shown.issuers(last).into_iter().map(|issuer| (issuer, IssuerRole::Intermediate)));
         let before = self.found.len();
         let mut error = None;
         let mut hint = None;
-        for (issuer, place) in issuers {
+        for (issuer, role) in issuers {
             self.checks += 1;
             if self.checks > SIGNATURE_CHECKS_MAX {
                 error = Some(Error::new(TOO_MANY_CHECKS));
@@ -163,15 +166,15 @@ impl<'a> Search<'a> {
                 hint.get_or_insert((why, issuer));
                 continue;
             }
-            error = check(issuer, Some(place), chain, self.now).err();
+            error = check(issuer, Some(role), chain, self.now).err();
             if let Some(why) = &error {
                 hint.get_or_insert((why.clone(), issuer));
                 continue;
             }
             let longer = [chain, &[issuer]].concat();
-            match place {
-                Place::Trusted => self.found.push(longer),
-                Place::Between => error = self.extend(&longer).err(),
+            match role {
+                IssuerRole::Trusted => self.found.push(longer),
+                IssuerRole::Intermediate => error = self.extend(&longer).err(),
             }
             if error.as_ref().is_some_and(|error| error.0 == TOO_MANY_CHECKS) {
                 break;
@@ -232,7 +235,7 @@ fn is_in(chain: &[&Certificate], candidate: &Certificate) -> bool {
     false
 }
 
-/// Whether each certificate with purposes names this one.
+/// Whether every certificate that lists purposes lists this one.
 fn is_for(chain: &[&Certificate], purpose: Purpose) -> bool {
     chain.iter().all(|certificate| {
         let is_for = |of: &Use| *of == Use::Any || *of == Use::Only(purpose);
@@ -244,7 +247,7 @@ impl Certificate {
     fn check_signature_from(&self, issuer: &Certificate) -> Result<(), Error> {
         let is_authority = match issuer.basic_constraints {
             Some(constraints) => constraints.is_authority,
-            // Earlier versions have no extensions.
+            // Certificates before version 3 have no extensions.
             None => issuer.version < 3,
         };
         if !is_authority || !issuer.may_sign_certificates {

@@ -26,7 +26,7 @@ struct Names {
 pub struct Constraints {
     permitted: Names,
     excluded: Names,
-    /// Names of a kind that is not checked.
+    /// Whether the constraints have names of a kind that is not checked.
     pub has_others: bool,
 }
 

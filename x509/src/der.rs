@@ -11,23 +11,23 @@ pub const GENERALIZED_TIME: u8 = 0x18;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 
-/// A tag of the context, for a value without parts.
+/// A context-specific tag of a primitive value.
 pub const fn context(number: u8) -> u8 {
     0x80 | number
 }
 
-/// A tag of the context, for a value with parts.
+/// A context-specific tag of a constructed value.
 pub const fn constructed(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// The rest of a value.
+/// The unread rest of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reader<'a>(pub &'a [u8]);
 
 pub struct Element<'a> {
     pub tag: u8,
-    /// With tag and length.
+    /// The element with its tag and length.
     pub whole: &'a [u8],
     pub content: Reader<'a>,
 }
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         Some(bytes.iter().fold(sign, |number, byte| number << 8 | i64::from(*byte)))
     }
 
-    /// The encoded parts, which identify the object. Each is below 2³¹.
+    /// The encoded arcs of an object identifier. Each is below 2³¹.
     pub fn object_identifier(&mut self) -> Option<&'a [u8]> {
         let bytes = self.read(OBJECT_IDENTIFIER)?.0;
         let is_valid = |part: &[u8]| {
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// `1.2.840.113549`, of an encoded object identifier.
+/// An encoded object identifier as text, such as `1.2.840.113549`.
 pub fn dotted(identifier: &[u8]) -> String {
     let parts = identifier.split_inclusive(|byte| *byte < 0x80);
     let mut parts =

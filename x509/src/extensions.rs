@@ -29,7 +29,7 @@ const AUTHORITY_INFO: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
 const PURPOSES: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3];
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0];
 
-/// The bit for signing certificates, from the highest.
+/// The bit of the key usage that permits signing certificates, counted from the highest.
 const SIGNS_CERTIFICATES: u8 = 5;
 
 /// A use that a certificate permits.
@@ -90,7 +90,7 @@ pub fn read(mut list: Reader<'_>, certificate: &mut Certificate) -> Result<(), E
 }
 
 impl Certificate {
-    /// Returns false for an extension that is not understood.
+    /// Reads one extension. Returns false if it is not understood.
     fn read_extension(&mut self, kind: u8, is_critical: bool, mut value: Reader<'_>) -> Result<bool, Error> {
         let invalid = |what: &str| Error(format!("x509: invalid {what}"));
         match kind {
@@ -158,7 +158,7 @@ impl Certificate {
         Ok(true)
     }
 
-    /// Returns whether there is a name of a known kind.
+    /// Reads the alternative names. Returns whether there is one of a known kind.
     fn read_names(&mut self, mut value: Reader<'_>) -> Result<bool, Error> {
         let mut list = value.read(SEQUENCE).ok_or(Error::new("x509: invalid subject alternative names"))?;
         while !list.is_empty() {
@@ -197,7 +197,7 @@ impl Certificate {
     }
 }
 
-/// Empty if the extension names the key in another way.
+/// The id of the issuer's key; empty if the extension names the key in another way.
 pub fn authority_key_id(is_critical: bool, mut value: Reader<'_>) -> Result<&[u8], Error> {
     if is_critical {
         return Err(Error::new("x509: authority key identifier incorrectly marked critical"));

@@ -50,7 +50,7 @@ impl Certificate {
     }
 }
 
-/// Names that are no host names only match themselves.
+/// Whether a host matches a certified name. Names that are not valid host names match only themselves.
 fn matches(pattern: &str, host: &str) -> bool {
     match is_host(host, false) && is_host(pattern, true) {
         true => matches_parts(pattern, host),
@@ -61,7 +61,7 @@ fn matches(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// A star stands for the whole first label.
+/// Compares label by label. A star stands for the whole first label.
 fn matches_parts(pattern: &str, host: &str) -> bool {
     let labels: Vec<&str> = host.strip_suffix('.').unwrap_or(host).split('.').collect();
     let patterns: Vec<&str> = pattern.split('.').collect();

@@ -17,7 +17,7 @@ pub const RSA_BITS_MAX: u32 = 8192;
 const RSA_BITS_MIN: u32 = 2048;
 const RSA_EXPONENT_MAX: i64 = (1 << 31) - 1;
 
-/// The object identifiers of RSA differ in their last byte.
+/// The prefix of RSA's object identifiers, which differ in their last byte.
 const OF_RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 const MASK_GENERATION: u8 = 8;
 const OF_ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4];
@@ -26,7 +26,7 @@ const OF_SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
 const RSA_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const DSA_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];
 const ECDSA_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
-/// Of keys and signatures.
+/// The object identifier of Ed25519, for both keys and signatures.
 const ED25519_ID: &[u8] = &[0x2b, 0x65, 0x70];
 
 const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
@@ -68,7 +68,7 @@ pub enum Scheme {
 /// An algorithm's object identifier and parameters.
 pub struct Identifier<'a> {
     pub object: &'a [u8],
-    /// With tag and length; empty if absent.
+    /// The parameters with their tag and length; empty if absent.
     pub parameters: &'a [u8],
 }
 
@@ -88,7 +88,7 @@ pub enum Algorithm {
     Ecdsa(&'static Digest),
     Ed25519,
     Dsa,
-    /// With Go's name.
+    /// An algorithm that Go rejects as insecure, with Go's name for it.
     Insecure(&'static str),
     Unknown,
 }
@@ -137,13 +137,14 @@ impl Algorithm {
     }
 }
 
-/// Enters the parameter with this number. Go reads on behind the element in it, whatever the length around that.
+/// Enters the parameter with this number. Like Go, parsing continues behind the element in it, whatever the outer length
+/// says.
 fn part<'a, 'b>(all: &'b mut Reader<'a>, number: u8) -> Option<&'b mut Reader<'a>> {
     let (tag, length) = all.header()?;
     (tag == constructed(number) && length > 0).then_some(all)
 }
 
-/// The digest of PSS parameters that name it three times alike, by name for message and mask, and as the salt's length.
+/// The digest of PSS parameters, if the message, the mask and the length of the salt all agree on it.
 fn pss_digest(parameters: &[u8]) -> Option<&'static Digest> {
     let digest = |identifier: Identifier<'_>| {
         let has_none = identifier.parameters.is_empty() || identifier.parameters == NULL;
@@ -167,7 +168,7 @@ fn pss_digest(parameters: &[u8]) -> Option<&'static Digest> {
                 _ if all.is_empty() => return None,
                 true if length == 0 => return None,
                 true => all.number(INTEGER)?,
-                // Others are ignored.
+                // Elements with other tags are ignored.
                 false => 1,
             }
         }
@@ -184,7 +185,7 @@ pub enum PublicKey {
     Rsa {
         bits: u32,
         der: Vec<u8>,
-        /// Why no signature by this key is valid.
+        /// The reason why no signature by this key is valid, if there is one.
         fault: Option<&'static str>,
     },
     Ecdsa {
@@ -192,9 +193,9 @@ pub enum PublicKey {
         point: Vec<u8>,
     },
     Ed25519(Vec<u8>),
-    /// On a curve that `aws-lc-rs` does not have.
+    /// A key on P-224, a curve that `aws-lc-rs` does not have.
     P224,
-    /// It makes no signatures in TLS.
+    /// A DSA key, which makes no signatures in TLS.
     Dsa,
 }
 

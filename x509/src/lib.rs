@@ -3,6 +3,8 @@
 //!
 //! `der` → `time`, `name`, `key`, `uri`, `network` → `constraints`, `policy` → `extensions` → `certificate` → `host`,
 //! `chain`. The tests compare generated chains with Go.
+//!
+//! This crate is internal to detcd, and its interface can change.
 #![forbid(unsafe_code)]
 
 mod certificate;

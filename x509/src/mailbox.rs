@@ -3,9 +3,9 @@ use crate::constraints::is_domain;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mailbox {
-    /// Without quotes.
+    /// The part before the `@`, without quotes.
     local: Vec<u8>,
-    /// In lower case.
+    /// The part after the `@`, in lower case.
     pub domain: String,
 }
 
@@ -21,7 +21,7 @@ impl Mailbox {
         is_valid.then(|| Mailbox { local, domain: domain.to_ascii_lowercase() })
     }
 
-    /// As errors show it.
+    /// The address as error texts show it.
     pub fn text(&self) -> Vec<u8> {
         [&self.local, &b"@"[..], self.domain.as_bytes()].concat()
     }

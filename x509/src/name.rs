@@ -16,9 +16,9 @@ const BMP_STRING: u8 = 0x1e;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Name {
-    /// The last one: directory services write a name from the domain down to the person.
+    /// The last common name: directory services write a name from the domain down to the person.
     pub common_name: String,
-    /// The first one.
+    /// The first organization.
     pub organization: String,
 }
 
@@ -55,14 +55,14 @@ fn text(tag: u8, bytes: &[u8]) -> Result<String, String> {
         PRINTABLE_STRING => checked("PrintableString", is_printable),
         IA5_STRING => checked("IA5String", |byte| byte.is_ascii()),
         NUMERIC_STRING => checked("NumericString", |byte| byte.is_ascii_digit() || byte == b' '),
-        // Most programs write Latin-1.
+        // Most programs write Latin-1 into a T61String.
         T61_STRING => checked("", |_| true),
         BMP_STRING => of_basic_plane(bytes).ok_or("invalid BMPString".to_string()),
         _ => Err(format!("unsupported string type: {tag}")),
     }
 }
 
-/// With `*` and `&`, which the standard does not allow and certificates contain.
+/// Whether a PrintableString may have this byte. The standard forbids `*` and `&`, but certificates contain them.
 fn is_printable(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(&byte)
 }

@@ -2,13 +2,13 @@
 use crate::Error;
 use std::{fmt, net::IpAddr};
 
-/// Of 4 or 16 bytes.
+/// The address that 4 or 16 bytes encode.
 pub fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// The address can have bits that the mask ignores.
+/// An address and a mask. The address can have bits that the mask ignores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Network {
     address: IpAddr,
@@ -24,7 +24,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Sorts them by address, and leaves out those inside the one before.
+    /// Sorts the networks by address, and leaves out each that lies inside the one before.
     pub fn sort(&mut self) {
         self.0.sort();
         self.0.dedup_by(|next, kept| kept.contains(next.address) && kept.contains(next.last()));
@@ -53,7 +53,7 @@ impl Network {
         let Some((address, mask_address)) = address(base).zip(address(mask)) else {
             return Err(Error(format!("x509: IP constraint contained value of length {}", bytes.len())));
         };
-        // The ones must stand before the zeros.
+        // In a valid mask, all ones stand before the zeros.
         let is_valid = mask.iter().enumerate().all(|(index, byte)| {
             let expected = ones.saturating_sub(index * 8).min(8);
             byte.count_ones() as usize == expected && byte.leading_ones() as usize == expected

@@ -17,7 +17,7 @@ const END: &[u8] = b"\n-----END ";
 const DASHES: &[u8] = b"-----";
 
 pub struct Block {
-    /// Such as `CERTIFICATE`.
+    /// The label, such as `CERTIFICATE`.
     pub label: String,
     pub content: Vec<u8>,
 }

@@ -12,9 +12,9 @@ const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     pub listed: Vec<Policy>,
-    /// Of the issuer's policies to those of the subject.
+    /// Pairs of a policy of the issuer and the subject's policy that it maps to.
     pub mappings: Vec<(Policy, Policy)>,
-    /// How many more certificates may follow until the rule holds.
+    /// For each of these three rules: how many more certificates may follow until it holds.
     pub require_explicit: Option<i64>,
     pub inhibit_mapping: Option<i64>,
     pub inhibit_any: Option<i64>,
@@ -23,7 +23,8 @@ pub struct Policies {
 /// The valid policies of one certificate, each with those that the next certificate can list for it.
 type Level = BTreeMap<Policy, Vec<Policy>>;
 
-/// `chain` begins with the leaf and ends with a trusted certificate, whose policies do not count.
+/// Whether the chain satisfies its policy constraints. It begins with the leaf and ends with a trusted certificate, whose
+/// policies do not count.
 pub fn is_valid(chain: &[&Certificate]) -> bool {
     let Some((leaf, issuers)) = chain.split_first() else { return false };
     let Some((_trusted, between)) = issuers.split_last() else { return true };
@@ -80,7 +81,7 @@ fn next(above: &Level, listed: &[Policy], permits_any: bool) -> Option<Level> {
     Some(level)
 }
 
-/// Returns false for a mapping that is never valid.
+/// Applies policy mappings to a level. Returns false for a mapping that is never valid.
 fn map(level: &mut Level, mappings: &[(Policy, Policy)], is_permitted: bool) -> bool {
     let mut targets = Level::new();
     for (issuer, subject) in mappings {

@@ -1,7 +1,7 @@
 //! Quoted text as Go's `%q` prints it.
 use std::fmt::Write as _;
 
-/// Invalid UTF-8 becomes `\xNN`.
+/// Quotes a text. Invalid UTF-8 becomes `\xNN`.
 pub fn quote(text: impl AsRef<[u8]>) -> String {
     let mut out = String::from("\"");
     for chunk in text.as_ref().utf8_chunks() {
@@ -28,7 +28,7 @@ fn push_code(out: &mut String, code: std::fmt::Arguments<'_>) {
     write!(out, "\\{code}").expect("a string takes any text");
 }
 
-/// Rust escapes the same letters, and combining ones at the beginning.
+/// Whether Go prints a character as it is. Rust escapes the same characters, and combining ones at the beginning.
 fn is_printable(letter: char) -> bool {
     letter == '\'' || String::from_iter(['a', letter]).escape_debug().eq(['a', letter])
 }

@@ -6,7 +6,8 @@ use crate::{
     key, name, time,
 };
 
-/// Version 1 has no number. `openssl ca` writes it unless its configuration names `crl_extensions`.
+/// The encoded number of version 2. Version 1 has none; `openssl ca` writes that unless its configuration names
+/// `crl_extensions`.
 const VERSION_2: i64 = 1;
 
 const ENUMERATED: u8 = 0x0a;

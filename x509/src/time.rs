@@ -6,9 +6,9 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Time {
-    /// Since 1970.
+    /// Seconds since 1970.
     pub seconds: i64,
-    /// Seconds by which its clock is ahead of UTC.
+    /// The offset of the time's zone from UTC, in seconds.
     pub zone: i64,
 }
 
@@ -101,7 +101,7 @@ fn days_before(year: i64, month: u32, day: u32) -> i64 {
 pub fn rfc3339(Time { seconds, zone }: Time) -> String {
     let secs = seconds + zone;
     let days = secs.div_euclid(86_400);
-    // Some years too late, since leap days do not count here.
+    // The first guess is some years too late, since it ignores leap days.
     let mut year = 1973 + days.div_euclid(365);
     while days_before(year, 1, 1) > days {
         year -= 1;

@@ -2,7 +2,7 @@
 use crate::quote::quote;
 use std::net::Ipv6Addr;
 
-/// Empty if the URI has none, like `urn:a:b`.
+/// The host of a URI; empty if it has none, like `urn:a:b`.
 pub fn host(uri: &str) -> Result<String, String> {
     let (text, fragment) = uri.split_once('#').unwrap_or((uri, ""));
     let failed = |text: &str, why: String| format!("parse {}: {why}", quote(text));
@@ -104,7 +104,8 @@ fn check_escapes(text: &str) -> Result<(), String> {
     text.match_indices('%').try_for_each(|(at, _)| escaped_byte(&text[at..]).map(drop))
 }
 
-/// A host can only escape a percent sign and what is not ASCII, and a zone also a space and what it could contain as it is.
+/// Decodes percent-escapes. A host may escape only the percent sign and non-ASCII bytes; a zone also a space and the bytes
+/// that it may contain unescaped.
 fn unescape(host: &str, is_zone: bool) -> Result<String, String> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._~!$&'()*+,;=:[]<>\"".contains(letter);
     let mut plain = String::new();

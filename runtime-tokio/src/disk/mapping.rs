@@ -22,13 +22,13 @@ use std::{
     thread,
 };
 
-/// The number of files that can be mapped at once. A reader of an old state can hold one. If none is left,
-/// the values of a new checkpoint stay where they are.
+/// Maximum number of files that are mapped at once. A reader of an old state can keep one mapped. Without a free slot, the
+/// values of a new checkpoint stay where they are.
 const FILES_MAX: usize = 256;
-/// Time for logging a fault, in seconds. The thread that stopped may hold a lock that this needs.
+/// Time for logging a fault, in seconds. The stopped thread may hold a lock that logging needs.
 const LOG_TIMEOUT: u32 = 10;
 /// Network file systems, by the numbers of `statfs(2)`: AFS, Ceph, CIFS, Coda, FUSE, NFS, SMB, SMB 2, 9P. Their files can
-/// become unreadable while the machine is well.
+/// become unreadable while the machine is healthy.
 const REMOTE: [u32; 9] = [
     0x5346_414f,
     0x00c3_6400,
@@ -43,26 +43,26 @@ const REMOTE: [u32; 9] = [
 
 /// The addresses of a mapped file; `end` is 0 for none. The signal handler reads them without a lock, so
 /// `start` is stored before `end`, and read after it.
-struct Place {
+struct Slot {
     start: AtomicUsize,
     end: AtomicUsize,
 }
 
-static PLACES: [Place; FILES_MAX] =
-    [const { Place { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } }; FILES_MAX];
-/// The name of the file in each place. Its lock is held while places change.
+static SLOTS: [Slot; FILES_MAX] =
+    [const { Slot { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } }; FILES_MAX];
+/// The name of the file in each slot. Its lock is held while slots change.
 static PATHS: Mutex<[Option<PathBuf>; FILES_MAX]> = Mutex::new([const { None }; FILES_MAX]);
 static HANDLER: OnceLock<Handler> = OnceLock::new();
 
 struct Handler {
-    /// Handles the signals that have other causes.
+    /// The handler from before this one. It gets the signals that no mapped file has caused.
     previous: libc::sigaction,
-    /// Takes the number of the place that cannot be read.
+    /// The signal handler writes the number of the unreadable slot to this pipe.
     faults: PipeWriter,
 }
 
 struct Mapping {
-    place: usize,
+    slot: usize,
     address: *const u8,
     len: usize,
 }
@@ -79,9 +79,9 @@ impl AsRef<[u8]> for Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // Other memory can get the addresses as soon as they are free.
-        PLACES[self.place].end.store(0, Ordering::Release);
-        paths()[self.place] = None;
+        // The slot is cleared first: other memory can get the addresses as soon as they are free.
+        SLOTS[self.slot].end.store(0, Ordering::Release);
+        paths()[self.slot] = None;
         // SAFETY: no reference to the memory is left.
         unsafe { libc::munmap(self.address.cast_mut().cast(), self.len) };
     }
@@ -103,7 +103,7 @@ pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let mut paths = paths();
-    let place = paths.iter().position(Option::is_none).ok_or(io::ErrorKind::Unsupported)?;
+    let slot = paths.iter().position(Option::is_none).ok_or(io::ErrorKind::Unsupported)?;
     handle_faults()?;
     // SAFETY: the system chooses the addresses, so no other memory is affected.
     let address =
@@ -111,11 +111,11 @@ pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
     if address == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
-    paths[place] = Some(path.to_path_buf());
-    PLACES[place].start.store(address.addr(), Ordering::Release);
-    PLACES[place].end.store(address.addr() + len, Ordering::Release);
+    paths[slot] = Some(path.to_path_buf());
+    SLOTS[slot].start.store(address.addr(), Ordering::Release);
+    SLOTS[slot].end.store(address.addr() + len, Ordering::Release);
     drop(paths);
-    Ok(Bytes::from_owner(Mapping { place, address: address.cast_const().cast(), len }))
+    Ok(Bytes::from_owner(Mapping { slot, address: address.cast_const().cast(), len }))
 }
 
 /// Notes that a file has a new name.
@@ -162,9 +162,9 @@ fn handle_faults() -> io::Result<()> {
 }
 
 fn report(mut faults: PipeReader) {
-    let mut place = [0];
-    if faults.read_exact(&mut place).is_ok() {
-        let path = paths()[usize::from(place[0])].take().unwrap_or_default();
+    let mut slot = [0];
+    if faults.read_exact(&mut slot).is_ok() {
+        let path = paths()[usize::from(slot[0])].take().unwrap_or_default();
         fatal(&Fault(format!("reading {}: a part of the file is gone or cannot be read", path.display())));
     }
 }
@@ -174,21 +174,21 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
     let Some(handler) = HANDLER.get() else { return };
     // SAFETY: the kernel passes a valid structure.
     let address = unsafe { (*info).si_addr() }.addr();
-    let contains = |place: &Place| {
-        let end = place.end.load(Ordering::Acquire);
-        (place.start.load(Ordering::Acquire)..end).contains(&address)
+    let contains = |slot: &Slot| {
+        let end = slot.end.load(Ordering::Acquire);
+        (slot.start.load(Ordering::Acquire)..end).contains(&address)
     };
-    let Some(place) = PLACES.iter().position(contains) else {
+    let Some(slot) = SLOTS.iter().position(contains) else {
         // SAFETY: the arguments are the kernel's.
         return unsafe { forward(&handler.previous, signal, info, context) };
     };
-    let place = place as u8;
+    let slot = slot as u8;
     // SAFETY: signal handlers may call these functions, and the pipe is never closed.
     unsafe {
-        libc::write(handler.faults.as_raw_fd(), (&raw const place).cast(), 1);
+        libc::write(handler.faults.as_raw_fd(), (&raw const slot).cast(), 1);
         let mut left = LOG_TIMEOUT;
         while left > 0 {
-            // Another signal ends the call early.
+            // Another signal can end the sleep early.
             left = libc::sleep(left);
         }
         libc::_exit(1);

@@ -8,7 +8,7 @@ use std::{
     os::unix::fs::FileExt as _,
 };
 
-/// Longer appends use a reserve, but get no new one: it would hold few of them, and its zeros are written too.
+/// Longer appends use an existing reserve, but get no new one: it would hold few of them, and its zeros cost writes too.
 const SHORT_BYTES_MAX: usize = 24 * 1024;
 
 /// A sync of this many bytes takes hardly longer than one of a single record.
@@ -23,7 +23,7 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// `is_wanted`: the file is opened without `O_APPEND` and positioned at its end.
+    /// With `is_wanted`, the file must be opened without `O_APPEND` and positioned at its end.
     pub fn new(is_wanted: bool) -> Reserve {
         Reserve { is_wanted, left: 0 }
     }
@@ -32,7 +32,7 @@ impl Reserve {
         self.left
     }
 
-    /// The file was cut off within its content.
+    /// Forgets the reserve after the file was truncated within its content.
     pub fn clear(&mut self) {
         self.left = 0;
     }

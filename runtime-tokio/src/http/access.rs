@@ -1,7 +1,7 @@
 //! `--host-whitelist`, which defends against DNS rebinding, and `--cors`.
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 
-/// `*` in a list allows everything.
+/// The allowed hosts and origins. `*` in a list allows everything.
 #[derive(Clone, Debug)]
 pub struct Access {
     pub origins: Vec<String>,
@@ -31,12 +31,11 @@ impl Access {
             (None, _) => "".into(),
         };
         let name = name(&host);
-        // Addresses in brackets were the only ones that version 0.1.0 knew.
+        // The list may have an IPv6 address with or without brackets.
         let is_listed = lists(&self.hosts, name) || lists(&self.hosts, &format!("[{name}]"));
         (!is_listed).then(|| name.to_string())
     }
 
-    /// Adds the CORS headers.
     pub fn add_cors_headers(&self, asked: &HeaderMap, answered: &mut HeaderMap) {
         let any = HeaderValue::from_static("*");
         let origin = match asked.get(header::ORIGIN) {

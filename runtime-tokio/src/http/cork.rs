@@ -14,20 +14,20 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The most bytes that are collected.
+/// Maximum number of bytes that are held back.
 const HELD_BYTES_MAX: usize = 64 * 1024;
 /// Frames from this length on are not held: a copy costs more than a system call.
 const DIRECT_BYTES: usize = 8 * 1024;
-/// The capacity that an idle connection keeps.
+/// The capacity of the buffer that an idle connection keeps, in bytes.
 const KEPT_BYTES: usize = 2048;
-/// The most slices that go into one system call.
+/// Maximum number of slices in one system call.
 const SLICES_MAX: usize = 8;
 
 /// A connection that holds back what is written to it.
 #[derive(Debug)]
 pub struct Corked<C>(Arc<Mutex<Inner<C>>>);
 
-/// Lets the bytes out.
+/// Sends the bytes that a [`Corked`] connection holds back.
 #[derive(Debug)]
 pub struct Cork<C>(Arc<Mutex<Inner<C>>>);
 
@@ -37,7 +37,7 @@ struct Inner<C> {
     held: Vec<u8>,
     /// The number of held bytes that were sent.
     sent: usize,
-    /// The system may have kept the end of what was sent.
+    /// The kernel may hold back an incomplete last packet.
     has_rest: bool,
     /// `None` until the client's first bytes arrive.
     is_http2: Option<bool>,
@@ -60,7 +60,7 @@ impl<C: SendParts + Unpin> Cork<C> {
             let polled = connection.as_mut().poll(context);
             let mut inner = lock(&self.0);
             if let Poll::Ready(Err(_)) = inner.poll_send(context) {
-                // The next read or write of the connection fails too.
+                // The error is not lost: the next read or write of the connection fails too.
                 inner.clear();
             }
             polled
@@ -84,8 +84,8 @@ impl<C: SendParts + Unpin> Inner<C> {
         while !self.held.is_empty() && sent.is_ready() {
             sent = self.poll_write(context, &[])?.map(|_| ());
         }
-        // Also while the system takes no more bytes: it makes room only when the client confirms some, and it may have
-        // kept all that it has.
+        // This runs also while the socket is full: the kernel frees space only when the client acknowledges bytes, and it
+        // may be holding back all that it has.
         if std::mem::take(&mut self.has_rest) {
             self.connection.send_rest()?;
         }
@@ -100,7 +100,7 @@ impl<C: SendParts + Unpin> Inner<C> {
         for (place, part) in all.iter_mut().zip(parts) {
             *place = IoSlice::new(part);
         }
-        // Held bytes alone end the turn.
+        // A write of only the held bytes is the last one of the turn.
         let has_rest = !slices.is_empty() && self.connection.joins_parts();
         let written = if has_rest {
             self.connection.poll_send_part(context, &all)
@@ -164,7 +164,7 @@ impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
             }
         }
         if len > KEPT_BYTES && inner.held.capacity() < HELD_BYTES_MAX {
-            // Large frames come in rows.
+            // Large frames tend to follow each other, so the buffer grows to its full size at once.
             let more = HELD_BYTES_MAX - inner.held.len();
             inner.held.reserve_exact(more);
         }

@@ -57,8 +57,8 @@ pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
     run_checks(node, checks, query, count).await
 }
 
-/// Adds the time of this machine. hyper's own `Date` stands still after the clock has been set back, until it has caught up, and
-/// `etcdctl diagnose` compares clocks by it.
+/// Adds a `Date` header with the time of this machine, by which `etcdctl diagnose` compares clocks. hyper's own `Date`
+/// stands still after the clock has been set back.
 pub fn dated(mut answer: Answer) -> Answer {
     let now = httpdate::fmt_http_date(SystemTime::now());
     if let Ok(now) = HeaderValue::from_str(&now) {

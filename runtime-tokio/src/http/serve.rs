@@ -65,7 +65,7 @@ pub struct Handler(Responder);
 
 #[derive(Clone)]
 enum Responder {
-    Member(Arc<Parts>),
+    Member(Arc<MemberHandler>),
     Other(Arc<dyn Respond>),
 }
 
@@ -75,7 +75,7 @@ pub trait Respond: Send + Sync {
 }
 
 #[derive(Clone)]
-struct Parts {
+struct MemberHandler {
     services: Services,
     access: Access,
     metrics: Arc<Metrics>,
@@ -110,14 +110,14 @@ pub struct Clients {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     All,
-    /// `--listen-client-urls` beside `--listen-client-http-urls`.
+    /// Only gRPC: `--listen-client-urls` if `--listen-client-http-urls` is given too.
     Grpc,
     /// `--listen-client-http-urls`: the JSON gateway and the status pages.
     Http,
 }
 
 impl Traffic {
-    /// As in etcd's log.
+    /// The name in etcd's log.
     pub fn name(self) -> &'static str {
         match self {
             Traffic::All => "grpc+http",
@@ -131,7 +131,7 @@ impl Traffic {
 #[derive(Clone)]
 pub struct Client {
     pub address: Option<SocketAddr>,
-    /// Only if calls are traced.
+    /// The address that the client connected to. Set only if calls are traced.
     server: Option<ServerAddress>,
     pub is_secure: bool,
     common_name: Option<CommonName>,
@@ -146,13 +146,15 @@ impl Client {
 
 impl Handler {
     pub fn new(services: Services, access: Access, metrics: Arc<Metrics>, kind: Kind) -> Handler {
-        Handler(Responder::Member(Arc::new(Parts { services, access, metrics, kind, v2: None })))
+        Handler(Responder::Member(Arc::new(MemberHandler { services, access, metrics, kind, v2: None })))
     }
 
     /// Serves the API of etcd 2 too.
     pub fn with_v2(self, v2: Option<Arc<v2::Api>>) -> Handler {
         Handler(match self.0 {
-            Responder::Member(parts) => Responder::Member(Arc::new(Parts { v2, ..(*parts).clone() })),
+            Responder::Member(member) => {
+                Responder::Member(Arc::new(MemberHandler { v2, ..(*member).clone() }))
+            }
             other => other,
         })
     }
@@ -164,7 +166,7 @@ impl Handler {
 
     fn kind(&self) -> Option<Kind> {
         match &self.0 {
-            Responder::Member(parts) => Some(parts.kind),
+            Responder::Member(member) => Some(member.kind),
             Responder::Other(_) => None,
         }
     }
@@ -182,7 +184,7 @@ pub fn serve(
     start(listener.into(), security, handler, reactors, stopping, limits)
 }
 
-/// Without a type parameter, so that this crate compiles the code behind the box.
+/// Has no type parameter, so that this crate compiles the code behind the box.
 fn start(
     listener: Listener,
     security: Security,
@@ -265,7 +267,7 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
         .keep_alive_timeout(limits.ping_timeout);
     let common_name = stream.common_name().map(CommonName);
     let is_traced = match &handler.0 {
-        Responder::Member(parts) => parts.services.is_traced(),
+        Responder::Member(member) => member.services.is_traced(),
         Responder::Other(_) => false,
     };
     let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
@@ -275,7 +277,7 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
     let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min));
     let service = service_fn(move |request| {
         let (handler, client) = (handler.clone(), client.clone());
-        // The HTTP library moves the future several times before it is polled.
+        // Boxed, because the HTTP library moves the future several times before it polls it.
         Box::pin(async move { Ok::<_, Infallible>(answer(&handler, client, request).await) })
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
@@ -292,8 +294,8 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
 }
 
 async fn answer(handler: &Handler, client: Client, mut request: Request<Incoming>) -> Response<Body> {
-    let parts = match &handler.0 {
-        Responder::Member(parts) => &**parts,
+    let member = match &handler.0 {
+        Responder::Member(member) => &**member,
         Responder::Other(responder) => {
             let request = match client.is_call(&request) {
                 true => request.map(Body::new),
@@ -302,26 +304,26 @@ async fn answer(handler: &Handler, client: Client, mut request: Request<Incoming
             return responder.clone().respond(client, request).await;
         }
     };
-    let is_grpc = match parts.kind {
+    let is_grpc = match member.kind {
         Kind::Clients(Clients { traffic: Traffic::Grpc, .. }) => true,
         Kind::Clients(Clients { traffic: Traffic::All, .. }) => client.is_call(&request),
         Kind::Clients(Clients { traffic: Traffic::Http, .. }) | Kind::Metrics => false,
     };
     if !is_grpc {
         // The box keeps the futures of gRPC calls small.
-        return Box::pin(answer_http(parts, client, ReadToEnd::of(request))).await;
+        return Box::pin(answer_http(member, client, ReadToEnd::of(request))).await;
     }
-    if let Some(common_name) = parts.kind.user(client.common_name) {
+    if let Some(common_name) = member.kind.user(client.common_name) {
         request.extensions_mut().insert(common_name);
     }
     if let Some(server) = client.server {
         request.extensions_mut().insert(server);
     }
-    parts.services.call(client.address, request).await
+    member.services.call(client.address, request).await
 }
 
-async fn answer_http(parts: &Parts, client: Client, request: Request<ReadToEnd>) -> Response<Body> {
-    let Parts { services, access, metrics, kind, v2 } = parts;
+async fn answer_http(member: &MemberHandler, client: Client, request: Request<ReadToEnd>) -> Response<Body> {
+    let MemberHandler { services, access, metrics, kind, v2 } = member;
     let Kind::Clients(Clients { gateway, .. }) = *kind else {
         return pages::dated(pages::for_metrics(services.node(), metrics, &request).await).map(Body::new);
     };

@@ -22,7 +22,7 @@ enum Private {
     Ed25519(Ed25519KeyPair),
 }
 
-/// The first two are etcd's texts.
+/// `MISSING` and `MISMATCH` are etcd's texts.
 const MISSING: &str = "auth: missing key data";
 const MISMATCH: &str = "auth: public and private keys don't match";
 const PRIVATE_UNFIT: &str = "the private key does not fit this sign-method";
@@ -77,7 +77,7 @@ impl Keys {
         }
     }
 
-    /// `None` without a private key.
+    /// The signature of a message; `None` without a private key.
     pub fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         let signature = match self.private.as_ref()? {

@@ -1,5 +1,4 @@
-//! Parses PEM files as Go does: ignores text around the blocks and line lengths, and accepts a certificate in place of a
-//! public key.
+//! The PEM files of token keys: their blocks, and the keys in certificates and PKCS#8.
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use detcd_x509::der::{OCTET_STRING, Reader, SEQUENCE, constructed};
 
@@ -10,7 +9,8 @@ pub struct Block {
     pub der: Vec<u8>,
 }
 
-/// The blocks of a file in order; invalid ones are left out.
+/// The blocks of a file in order; invalid ones are left out. Unlike the reader of `detcd_x509`, this one needs no line
+/// breaks.
 pub fn blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     for rest in text.split("-----BEGIN ").skip(1) {

@@ -59,7 +59,7 @@ impl From<hyper::Error> for ConnectionError {
     }
 }
 
-/// Closed on drop, with any request in flight.
+/// A connection to a peer. Dropping it closes it, also with a request in flight.
 pub struct Connection {
     requests: SendRequest<Full<Bytes>>,
     route: Route,
@@ -68,9 +68,9 @@ pub struct Connection {
 
 /// Where the requests of a connection go.
 pub struct Route {
-    /// Of the peer.
+    /// The peer's `Host` header.
     host: HeaderValue,
-    /// Passes plain requests on, and so needs the whole URL.
+    /// The proxy that forwards plain requests. It needs the whole URL in each.
     relay: Option<&'static Proxy>,
 }
 
@@ -105,7 +105,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Dialer {
     /// Maximum time for a peer to accept a connection, and for its TLS handshake.
     pub wait_max: Duration,
-    /// Without it, servers are verified against the system's authorities.
+    /// The TLS settings. Without them, servers are verified against the system's authorities.
     pub tls: Option<Arc<Tls>>,
     /// The name that the peers' certificates must contain, if it is not that of their URL.
     pub server_name: Option<String>,
@@ -115,7 +115,7 @@ pub struct Dialer {
     pub write_timeout: Duration,
 }
 
-/// Without certificates, and with the usual timeouts.
+/// A dialer without certificates and with the default timeouts.
 impl From<Duration> for Dialer {
     fn from(wait_max: Duration) -> Dialer {
         Dialer { wait_max, tls: None, server_name: None, read_timeout: TIMEOUT, write_timeout: TIMEOUT }

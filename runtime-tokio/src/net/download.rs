@@ -61,7 +61,7 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
     let result = match forward(&mut body, sender, peer.as_deref()).await {
         Ok(()) => outcome.recv().await,
         Err(Stopped::ByPeer(why)) => Err(format!("failed to save KV snapshot ({why})")),
-        // The driver stopped reading and says why.
+        // The driver stopped reading; its outcome has the reason.
         Err(Stopped::ByDriver) => outcome.recv().await,
     };
     match result {

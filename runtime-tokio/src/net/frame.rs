@@ -121,7 +121,7 @@ impl Encoder {
         }
     }
 
-    /// The decoder can derive the fields that the short frame omits.
+    /// Whether the message continues the previous one, so that the decoder can derive the fields that the short frame omits.
     fn follows(&self, message: &Message) -> bool {
         self.position.index == message.index
             && self.position.term == message.log_term
@@ -147,7 +147,7 @@ fn put(message: &impl prost::Message, out: &mut BytesMut) {
     message.encode(out).expect("a growing buffer has room");
 }
 
-/// Feed it received bytes, then take messages until it returns `None`.
+/// Decodes a stream: add the received bytes, then take messages until it returns `None`.
 #[derive(Debug)]
 pub struct Decoder {
     stream: Stream,
@@ -258,7 +258,7 @@ impl Cursor<'_> {
         Some(u64::from_be_bytes(*eight))
     }
 
-    /// A length and the bytes that follow it.
+    /// Skips a length and the bytes that follow it; false if they are not all here yet.
     fn length_prefixed(&mut self) -> Result<bool, FrameError> {
         let Some(length) = self.u64() else { return Ok(false) };
         if length > MESSAGE_BYTES_MAX || self.at.saturating_add(length) > 2 * MESSAGE_BYTES_MAX {
@@ -283,7 +283,7 @@ fn measure(stream: Stream, cursor: &mut Cursor<'_>) -> Result<bool, FrameError> 
         Some(ENTRIES) => {
             let Some(count) = cursor.u64() else { return Ok(false) };
             for _ in 0..count {
-                // Ends a forged count: it runs out of bytes.
+                // A forged count cannot keep this loop running: the bytes run out.
                 if !cursor.length_prefixed()? {
                     return Ok(false);
                 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// etcd's error texts.
 pub const COMPACTED: &str = "mvcc: required revision has been compacted";
 pub const FUTURE_REVISION: &str = "mvcc: required revision is a future revision";
-/// Appended to [`FUTURE_REVISION`], the part that etcd matches.
+/// Appended to [`FUTURE_REVISION`]. etcd matches only that first part.
 pub const REVISION_LOST: &str = "though all committed entries are applied";
 
 #[derive(Debug, Serialize, Deserialize)]

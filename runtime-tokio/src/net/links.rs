@@ -28,7 +28,7 @@ const SNAPSHOTS_MAX: usize = 8;
 /// Maximum number of peers learned from incoming connections.
 const LEARNED_MAX: usize = 64;
 
-/// Cheap to clone; `shutdown` closes all links.
+/// The links to all peers. Cheap to clone; `shutdown` closes them.
 #[derive(Clone)]
 pub struct Net(Arc<Shared>);
 
@@ -45,7 +45,7 @@ struct Peers {
     open: BTreeMap<MemberId, Arc<Peer>>,
     /// The members named by the last `set_peers`. The other open peers were learned from incoming connections.
     named: BTreeSet<MemberId>,
-    /// Named by an earlier `set_peers`, but not by the last.
+    /// The members named by an earlier `set_peers`, but not by the last.
     dropped: BTreeSet<MemberId>,
     removed: BTreeSet<MemberId>,
 }

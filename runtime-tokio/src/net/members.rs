@@ -39,7 +39,7 @@ impl From<MemberJson> for Member {
     }
 }
 
-/// Ends with a newline, as Go's encoder does.
+/// The members as JSON with a final newline, as Go's encoder writes it.
 pub fn write(members: Vec<Member>) -> String {
     let list: Vec<MemberJson> = members.into_iter().map(MemberJson::from).collect();
     crate::answer::to_json(&list) + "\n"

@@ -6,14 +6,14 @@ use super::links::Net;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
-/// Marks the questions of a member that founds a cluster. It has no data.
+/// Marks the requests of a member that founds a cluster and so has no data yet.
 const FOUNDER: HeaderName = HeaderName::from_static("x-detcd-founder");
 
 pub fn founder_header() -> (HeaderName, HeaderValue) {
     (FOUNDER, HeaderValue::from_static("true"))
 }
 
-/// Lets the peer port answer.
+/// Opens the peer port once the member takes part.
 pub struct Opener<F>(watch::Sender<Option<(Net, F)>>);
 
 /// The links and the member that answer peers, once the member takes part.

@@ -47,14 +47,14 @@ pub struct Peer {
 pub struct LinkMeters {
     pub sent_bytes: Count,
     pub received_bytes: Count,
-    /// MsgApp messages.
+    /// The number of MsgApp messages, sent and received.
     pub sent_appends: Count,
     pub received_appends: Count,
     /// Messages dropped or rejected.
     pub sent_failures: Count,
     /// Streams from the peer that broke.
     pub received_failures: Count,
-    /// Losses of the last open stream.
+    /// How often the last open stream was lost.
     pub disconnected: Count,
     pub round_trip: Histogram,
 }
@@ -116,7 +116,7 @@ impl Outgoing {
 }
 
 impl Peer {
-    /// Without tasks yet. The receiver yields the messages for `POST /raft`.
+    /// A peer whose tasks are not started yet. The receiver yields the messages for `POST /raft`.
     pub fn new(id: MemberId, urls: Vec<String>) -> (Arc<Peer>, mpsc::Receiver<Message>) {
         let (post, posts) = mpsc::channel(POST_QUEUE);
         let peer = Peer {
@@ -133,7 +133,7 @@ impl Peer {
         (Arc::new(peer), posts)
     }
 
-    /// The tasks that `close` aborts.
+    /// Sets the tasks that `close` aborts.
     pub fn set_tasks(&self, tasks: Vec<AbortHandle>) {
         *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
     }
@@ -152,7 +152,7 @@ impl Peer {
 
     pub fn set_urls(&self, urls: &[String]) {
         let mut ours = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
-        // Keeps the order while the set is the same: a working URL is first.
+        // An unchanged set of URLs keeps its order, in which a working URL is first.
         if ours.len() != urls.len() || !urls.iter().all(|url| ours.contains(url)) {
             *ours = urls.to_vec();
         }

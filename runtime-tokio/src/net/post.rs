@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 const PROTOBUF: [(HeaderName, HeaderValue); 1] =
     [(header::CONTENT_TYPE, HeaderValue::from_static("application/protobuf"))];
 
-/// Followed by `/<term>-<index>` of the snapshot.
+/// The path for the checksums of a partly received snapshot; `/<term>-<index>` follows.
 pub const PARTIAL_PATH: &str = "/raft/snapshot/draft";
 
 /// etcd's error for a message from a removed member.
@@ -56,7 +56,7 @@ async fn post_messages(local: Arc<Local>, peer: Arc<Peer>, posts: Arc<Mutex<mpsc
     }
 }
 
-/// Returns `None` if the message may not have arrived.
+/// Posts one message. Returns `None` if it may not have arrived.
 async fn post(local: &Local, peer: &Peer, kept: &mut Option<Connection>, message: Message) -> Option<()> {
     let url = peer.url()?;
     let usable = match kept.as_mut() {

@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// etcd's interval, a second less than a stream can be silent.
+/// The time between two probes, as in etcd: a second less than a stream may be silent.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// Maximum size of a response in bytes.
 const ANSWER_BYTES_MAX: usize = 4096;
@@ -20,7 +20,7 @@ pub async fn probe(local: Arc<Local>, peer: Arc<Peer>) {
     let mut kept = None;
     loop {
         sleep(INTERVAL).await;
-        // The streams report an unreachable peer.
+        // Failures are ignored here: the streams report an unreachable peer.
         kept = measure(&local, &peer, kept).await;
     }
 }

@@ -22,11 +22,11 @@ const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     pub cluster: ClusterId,
-    /// Ascending by ID, not empty.
+    /// The members, ascending by ID; never empty.
     pub members: Vec<Member>,
 }
 
-/// The member that asks. It decides how long peers that start may take.
+/// The role of the member that asks. It decides how long to wait for peers that are still starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asker {
     /// A member of a new cluster. Usually there is no answer, because the others are starting, too.
@@ -36,8 +36,8 @@ pub enum Asker {
 }
 
 impl Asker {
-    /// The time for `peers` peers, as in etcd, which asks them one after the other.
-    fn patience(self, peers: usize) -> Duration {
+    /// The timeout for asking `peers` peers. It grows as in etcd, which asks them one after the other.
+    fn wait_max(self, peers: usize) -> Duration {
         let each = match self {
             Asker::Founder => Duration::from_secs(1),
             Asker::Joiner => Duration::from_secs(10),
@@ -59,7 +59,7 @@ pub async fn cluster_at(urls: &[String], asker: Asker, dialer: &Dialer) -> Resul
         }
         None
     };
-    match timeout(asker.patience(urls.len()), first).await {
+    match timeout(asker.wait_max(urls.len()), first).await {
         Ok(Some(remote)) => Ok(remote),
         _ if is_empty => Err("failed to get raft cluster member(s) from the given URLs".to_string()),
         _ => Err("could not retrieve cluster information from the given URLs".to_string()),
@@ -91,7 +91,7 @@ pub async fn versions(members: &[Member], asker: Asker, dialer: &Dialer) -> Vec<
 }
 
 async fn get(url: &str, path: &str, asker: Asker, dialer: &Dialer) -> Option<(HeaderMap, Bytes)> {
-    let wait_max = asker.patience(1).max(dialer.wait_max);
+    let wait_max = asker.wait_max(1).max(dialer.wait_max);
     let response = async {
         // A member that has not joined has no identity.
         let none = Identity { member: MemberId(0), cluster: ClusterId(0), peer_urls: Vec::new() };

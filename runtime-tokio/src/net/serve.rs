@@ -152,7 +152,7 @@ async fn answer(
                     Some(skipped) => download::receive(&net, skipped, request).await,
                     None => answer::not_found(),
                 },
-                Some((PARTIAL_PATH, place)) => partial_snapshot(&net, &front, place, &request).await,
+                Some((PARTIAL_PATH, position)) => partial_snapshot(&net, &front, position, &request).await,
                 _ => answer::not_found(),
             },
         },
@@ -378,7 +378,7 @@ async fn hash_kv(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>)
 async fn partial_snapshot(
     net: &Net,
     front: &impl PeerFront,
-    place: &str,
+    position: &str,
     request: &Request<ReadToEnd>,
 ) -> Answer {
     if let Some(error) = not_get(request) {
@@ -387,8 +387,9 @@ async fn partial_snapshot(
     if let Some(why) = net.identity().mismatch(request.headers()) {
         return text(StatusCode::PRECONDITION_FAILED, why);
     }
-    let place = place.split_once('-').and_then(|(term, index)| term.parse().ok().zip(index.parse().ok()));
-    let Some((term, index)) = place else { return answer::not_found() };
+    let position =
+        position.split_once('-').and_then(|(term, index)| term.parse().ok().zip(index.parse().ok()));
+    let Some((term, index)) = position else { return answer::not_found() };
     match front.call(PeerCall::Draft { term, index }).await {
         Ok(PeerAnswer::Draft(sums)) => Response::new(Full::from(sums.encode())),
         _ => answer::not_found(),

@@ -27,7 +27,7 @@ use std::{
 use tokio::time::timeout;
 
 pub const PATH: &str = "/raft/snapshot";
-/// Followed by `/<byte>-<digest>` of the part to skip.
+/// The path that resumes a snapshot; `/<byte>-<digest>` of the part to skip follows.
 pub const PATH_FROM: &str = "/raft/snapshot/from";
 /// Maximum size of an error response in bytes.
 const ERROR_BYTES_MAX: usize = 64 * 1024;

@@ -21,7 +21,7 @@ static SLOT: [Slot; SLOTS] = [const { Slot::new() }; SLOTS];
 /// A stack on its way from the signal handler to the profile.
 struct Slot {
     state: AtomicU8,
-    /// Ends at the first zero.
+    /// The return addresses, up to the first zero.
     frames: [AtomicUsize; DEPTH],
 }
 
@@ -54,10 +54,10 @@ pub fn tick(instruction: usize) {
     }
     let mut frames = slot.frames.iter();
     let mut put = |address| frames.next().map(|frame| frame.store(address, Ordering::Relaxed)).is_some();
-    // A return address is behind its call, so this one is behind its instruction too.
+    // A return address points behind its call. Adding one lets the interrupted instruction be resolved in the same way.
     put(instruction + 1);
     let mut is_handler = true;
-    // Older C libraries cannot begin a walk in the middle of another one.
+    // Older C libraries cannot begin a stack walk in the middle of another one.
     if !heap::is_busy() {
         probe::walk(|address| {
             if is_handler {
@@ -71,10 +71,10 @@ pub fn tick(instruction: usize) {
     slot.state.store(FULL, Ordering::Release);
 }
 
-/// Stops the timer when the profile is complete or its caller has gone.
-struct Running;
+/// Stops the timer on drop: when the profile is complete or its client has disconnected.
+struct TimerGuard;
 
-impl Drop for Running {
+impl Drop for TimerGuard {
     fn drop(&mut self) {
         if let Err(error) = probe::set_timer(Duration::ZERO) {
             tracing::warn!(%error, "cannot stop the CPU profile");
@@ -89,9 +89,9 @@ pub async fn samples(time: Duration) -> Result<Samples, String> {
     if IS_RUNNING.swap(true, Ordering::Acquire) {
         return Err("cpu profiling already in use".to_string());
     }
-    let running = Running;
+    let timer = TimerGuard;
     let mut samples = Samples::new();
-    // Late ones of the last profile.
+    // Discard the samples that arrived after the end of the last profile.
     SLOT.iter().for_each(|slot| drop(slot.take()));
     probe::set_timer(INTERVAL).map_err(|error| error.to_string())?;
     loop {
@@ -103,7 +103,7 @@ pub async fn samples(time: Duration) -> Result<Samples, String> {
             counts.iter_mut().zip(more).for_each(|(count, more)| *count += more);
         }
         if now >= end {
-            drop(running);
+            drop(timer);
             return Ok(samples);
         }
     }

@@ -32,7 +32,7 @@ pub struct Profile {
     pub texts: Vec<String>,
     #[prost(int64, tag = "7")]
     pub dropped: i64,
-    /// Since 1970.
+    /// The time of the profile, in nanoseconds since 1970.
     #[prost(int64, tag = "9")]
     pub time_nanos: i64,
     #[prost(int64, tag = "10")]
@@ -55,14 +55,14 @@ pub struct ValueKind {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Sample {
-    /// Innermost first.
+    /// The IDs of the stack's locations, innermost first.
     #[prost(uint64, repeated, tag = "1")]
     pub locations: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
     pub values: Vec<i64>,
 }
 
-/// The program. Its names are already found, so tools need not search them.
+/// The program. Its function names are in the profile, so tools need not look them up.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Mapping {
     #[prost(uint64, tag = "1")]
@@ -89,7 +89,7 @@ pub struct Location {
     pub mapping: u64,
     #[prost(uint64, tag = "3")]
     pub address: u64,
-    /// Inlined functions first.
+    /// The functions at this address, inlined ones first.
     #[prost(message, repeated, tag = "4")]
     pub lines: Vec<Line>,
 }
@@ -117,7 +117,7 @@ pub struct Function {
 /// A function on the stack.
 pub struct Frame {
     pub name: String,
-    /// The name in the program. Tools shorten a name that equals it, because they take it for one of C++.
+    /// The symbol in the program. If `name` equals it, tools take it for C++ and shorten it.
     symbol: String,
     file: String,
     line: u32,
@@ -135,7 +135,7 @@ pub fn frames(address: usize) -> Vec<Frame> {
     backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
         let Some(name) = symbol.name() else { return };
         let file = symbol.filename().map(|file| file.display().to_string()).unwrap_or_default();
-        // The alternate form has no hash.
+        // The alternate format omits the hash at the end of a Rust symbol.
         frames.push(Frame {
             name: format!("{name:#}"),
             symbol: name.as_str().unwrap_or_default().to_string(),
@@ -153,9 +153,9 @@ pub fn frames(address: usize) -> Vec<Frame> {
 #[derive(Default)]
 struct Encoder {
     texts: BTreeMap<String, i64>,
-    /// IDs by name and file.
+    /// The IDs of functions, by name and file.
     functions: BTreeMap<(i64, i64), u64>,
-    /// IDs by address.
+    /// The IDs of locations, by address.
     locations: BTreeMap<usize, u64>,
     profile: Profile,
 }
@@ -176,7 +176,7 @@ impl Encoder {
     }
 
     fn location(&mut self, address: usize) -> u64 {
-        // Zero is no ID, here and below.
+        // IDs begin at one, here and below: zero means none.
         let next = self.locations.len() as u64 + 1;
         let id = *self.locations.entry(address).or_insert(next);
         if id == next {
@@ -203,8 +203,8 @@ impl Encoder {
     }
 }
 
-/// Blocks while it finds the names of all functions. `period`: between two samples. `times`: the end of the profile and
-/// its duration, in nanoseconds.
+/// Encodes a profile; blocks while it looks up the names of all functions. `period`: the quantity between two samples. `end`
+/// and the duration are in nanoseconds.
 pub fn encode(kind: &Kind, samples: Samples, period: i64, (end, duration): (u64, u64)) -> Vec<u8> {
     let mut encoder = Encoder::default();
     // The format wants the empty text first.

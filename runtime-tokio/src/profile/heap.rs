@@ -14,9 +14,9 @@ use std::{
 pub const INTERVAL: i64 = 512 * 1024;
 /// Maximum number of return addresses of a stack.
 const DEPTH: usize = 128;
-/// Further stacks are counted together.
+/// Maximum number of distinct stacks. Further ones are counted together.
 const STACKS_MAX: usize = 1 << 14;
-/// Further samples count as allocated, not as in use.
+/// Maximum number of live samples. Further ones count as allocated, but not as in use.
 const LIVE_MAX: usize = 1 << 15;
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
@@ -33,15 +33,15 @@ thread_local! {
     static LEFT: Cell<i64> = const { Cell::new(0) };
     /// The state of this thread's random generator; zero before its first allocation.
     static RANDOM: Cell<u64> = const { Cell::new(0) };
-    /// This thread uses the table, whose own memory is not sampled.
+    /// Set while this thread uses the table, whose own memory is not sampled.
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Table {
-    /// Positions in `sums`.
+    /// The position of each stack in `sums`.
     stacks: BTreeMap<Stack, usize>,
     sums: Vec<Sums>,
-    /// By address.
+    /// The sampled allocations that are not yet freed, by address.
     live: BTreeMap<usize, Live>,
 }
 
@@ -53,23 +53,23 @@ struct Sums {
 }
 
 struct Live {
-    /// Position in `sums`.
+    /// The position of its stack in `sums`.
     stack: usize,
     size: usize,
 }
 
-/// The table, and the right to use it.
-struct Open(MutexGuard<'static, Table>);
+/// The locked table. This thread takes no samples until it is dropped.
+struct LockedTable(MutexGuard<'static, Table>);
 
-impl Drop for Open {
+impl Drop for LockedTable {
     fn drop(&mut self) {
         IS_BUSY.set(false);
     }
 }
 
-/// `None` if this thread is using the table already.
-fn open() -> Option<Open> {
-    (!IS_BUSY.replace(true)).then(|| Open(TABLE.lock().unwrap_or_else(PoisonError::into_inner)))
+/// Locks the table; `None` if this thread is using it already.
+fn open() -> Option<LockedTable> {
+    (!IS_BUSY.replace(true)).then(|| LockedTable(TABLE.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
 /// Samples from now on. Needs [`Sampled`](super::Sampled) as the global allocator.
@@ -129,7 +129,7 @@ fn sample(address: usize, size: usize) {
 
 /// A random distance to the next sample, so that samples do not follow a pattern in the program.
 fn distance() -> i64 {
-    // Xorshift.
+    // A xorshift generator.
     let mut random = RANDOM.get();
     random ^= random << 13;
     random ^= random >> 7;

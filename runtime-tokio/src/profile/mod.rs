@@ -25,7 +25,7 @@ type Samples = BTreeMap<Stack, Vec<i64>>;
 
 const ROOT: &str = "/debug/pprof/";
 
-/// As in Go.
+/// The default duration of a CPU profile, as in Go.
 const CPU_TIME: Duration = Duration::from_secs(30);
 
 /// Maximum size of a request for names.
@@ -65,7 +65,7 @@ const INDEX: &str = "<!DOCTYPE html>
 </ul>
 ";
 
-/// Whether [`answer`] has an answer to this path. Nothing has one until [`start`].
+/// Whether [`answer`] serves this path. It serves none before [`start`].
 pub fn serves(path: &str) -> bool {
     heap::is_on() && (path.starts_with(ROOT) || path == ROOT.trim_end_matches('/'))
 }
@@ -168,7 +168,7 @@ where
     plain(StatusCode::OK, lines.await.unwrap_or_default())
 }
 
-/// Stands in for goroutines, which do not exist here.
+/// The list of threads, in place of Go's goroutines.
 fn threads() -> Answer {
     let tasks = procfs::process::Process::myself().and_then(|process| process.tasks());
     let tasks = tasks.into_iter().flatten().filter_map(|task| task.ok()?.stat().ok());

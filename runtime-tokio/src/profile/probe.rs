@@ -16,7 +16,7 @@ pub struct Sampled<A>(pub A);
 // SAFETY: every operation is `A`'s own. The samples contain addresses, and never use them.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for Sampled<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller keeps the rules of this function, which are `A`'s. So it is below.
+        // SAFETY: the caller keeps the rules of this function, which are `A`'s. The same holds for the functions below.
         let memory = unsafe { self.0.alloc(layout) };
         heap::allocated(memory.addr(), layout.size());
         memory
@@ -30,7 +30,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Sampled<A> {
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // Another thread can get the address as soon as it is free.
+        // The sample is removed first: another thread can get the address as soon as it is free.
         heap::freed(memory.addr());
         // SAFETY: see `alloc`.
         unsafe { self.0.dealloc(memory, layout) }

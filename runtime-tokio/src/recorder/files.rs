@@ -1,4 +1,4 @@
-//! The files of a recording: one for each group of turns, of which the oldest go first.
+//! The files of a recording: one for each group of turns. The oldest are removed first.
 use super::Settings;
 use detcd_driver::recorder::is_file_name;
 use std::{
@@ -10,28 +10,28 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// A recording has at least about as many files, so that removing the oldest leaves most of it.
+/// A recording is split into at least about this many files, so that removing the oldest leaves most of it.
 const FILES: u32 = 8;
 /// Bytes between two syncs. A sync of the member's log may wait for everything that its disk has not written yet.
 const SYNCED_BYTES: u64 = 1 << 20;
 
 pub struct Files {
     pub folder: PathBuf,
-    /// Locked: two members would remove each other's files.
+    /// The lock of the folder: two members would remove each other's files.
     _lock: File,
     bytes_max: u64,
     age_max: Duration,
     /// Finished files with their lengths, oldest first. Those of earlier starts are among them.
     finished: VecDeque<(PathBuf, u64)>,
-    current: Option<Current>,
+    current: Option<OpenFile>,
 }
 
-struct Current {
+struct OpenFile {
     file: File,
     path: PathBuf,
     begun: Instant,
     bytes: u64,
-    /// The length of the state at the beginning.
+    /// The length of the state with which the file begins.
     state_bytes: u64,
     unsynced: u64,
 }
@@ -39,7 +39,7 @@ struct Current {
 impl Files {
     pub fn open(settings: &Settings) -> io::Result<Files> {
         let Settings { folder, bytes_max, age_max, .. } = settings;
-        // Recordings have the data of clients.
+        // Only the owner may read a recording, since it has the data of clients.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         let lock = File::open(folder)?;
         // Some network file systems cannot lock.
@@ -64,7 +64,7 @@ impl Files {
         })
     }
 
-    /// The number behind those of all lives in the folder.
+    /// The lowest number that this start may use: one more than the number in the name of the newest file.
     pub fn life_min(&self) -> u64 {
         let name = self.finished.back().and_then(|(path, _)| path.file_name()?.to_str());
         let life = name.and_then(|name| u64::from_str_radix(name.get(..16)?, 16).ok());
@@ -80,13 +80,13 @@ impl Files {
         Err(io::Error::other(format!("the state takes at least {state} bytes; --record-max-bytes is {max}")))
     }
 
-    /// Begins a file. The one before is complete.
+    /// Begins a new file. The previous one is complete.
     pub fn begin(&mut self, name: &str) -> io::Result<()> {
         self.finish()?;
         let path = self.folder.join(name);
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path)?;
         let begun = Instant::now();
-        self.current = Some(Current { file, path, begun, bytes: 0, state_bytes: 0, unsynced: 0 });
+        self.current = Some(OpenFile { file, path, begun, bytes: 0, state_bytes: 0, unsynced: 0 });
         Ok(())
     }
 
@@ -112,7 +112,7 @@ impl Files {
         Ok(())
     }
 
-    /// Called behind every state. The first one of a file is that of its beginning.
+    /// Notes that a state was written. The first state of a file is the one with which the file begins.
     pub fn state_written(&mut self) {
         if let Some(current) = self.current.as_mut().filter(|current| current.state_bytes == 0) {
             current.state_bytes = current.bytes;
@@ -153,12 +153,13 @@ impl Files {
         age.is_some_and(|age| age > self.age_max)
     }
 
-    /// The current file is long or old enough. A large state is written less often: it costs as much as the turns do.
+    /// Whether the current file is long or old enough to begin a new one. A large state is written less often, so that it
+    /// costs no more than the turns do.
     pub fn wants_group(&self) -> bool {
         let Some(current) = &self.current else { return false };
         let state = current.state_bytes;
         let turns = current.bytes - state;
-        // The next state is about as long as this one, and is to fit beside this file. If it never does, it is not written
+        // The next state is about as long as this one, and must fit beside this file. A state that never fits is not written
         // again and again.
         let room = self.bytes_max.saturating_sub(2 * state);
         let is_long = turns >= state.min(room).max(self.bytes_max / u64::from(FILES));

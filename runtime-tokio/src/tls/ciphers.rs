@@ -58,7 +58,7 @@ impl Suites {
         self.0.iter().map(String::as_str).filter(|given| NOT_OFFERED.contains(given))
     }
 
-    /// The order of preference is rustls's, whatever the order of the names.
+    /// A provider with these suites. Their order of preference is rustls's, whatever the order of the names.
     pub fn provider(&self) -> CryptoProvider {
         let mut provider = aws_lc_rs::default_provider();
         provider.kx_groups = GROUPS.to_vec();

@@ -35,7 +35,7 @@ pub enum Verify {
 pub struct ClientFiles {
     pub cert: String,
     pub key: String,
-    /// Without it, the system's authorities count.
+    /// The file of trusted authorities. Without it, the system's authorities are trusted.
     pub cacert: String,
     /// Accept every server certificate.
     pub skip_verify: bool,

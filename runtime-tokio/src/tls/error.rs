@@ -7,7 +7,7 @@ pub fn go_text(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => of_rustls(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_string(),
-        // The reason why a certificate was refused.
+        // An error of the verifier already has the reason why a certificate was refused.
         None if error.get_ref().is_some() => error.to_string(),
         None => crate::socket::go_text(error),
     }

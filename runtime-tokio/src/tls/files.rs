@@ -7,7 +7,7 @@ use rustls::{
 };
 use std::{collections::BTreeSet, fs, sync::Arc};
 
-/// Editors on Windows put it before the text.
+/// Editors on Windows put this mark before the text.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 fn read(file: &str) -> Result<Vec<u8>, String> {
@@ -55,7 +55,7 @@ pub fn system_authorities() -> Result<Arc<Roots>, String> {
     }
 }
 
-/// The label does not tell the form of a key.
+/// Reads a private key. Its PEM label does not tell its format.
 pub fn private_key(provider: &CryptoProvider, file: &str) -> Result<Arc<dyn SigningKey>, String> {
     let content = read(file)?;
     let is_key = |label: &str| label == "PRIVATE KEY" || label.ends_with(" PRIVATE KEY");

@@ -23,12 +23,12 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const SERVER_NAME: [u8; 2] = [0, 0];
-/// Reserved for private use, so that no client sends it.
+/// The extension number that hides a server name. It is reserved for private use, so no client sends it.
 const HIDDEN: [u8; 2] = [0xff, 0x53];
 
 const CLIENT_HELLO: u8 = 1;
 const MESSAGE_HEADER: usize = 4;
-/// Version and random value.
+/// The length of a `ClientHello`'s version and random value.
 const FIXED_FIELDS: usize = 34;
 
 const CHANGE_CIPHER_RECORD: u8 = 20;
@@ -36,13 +36,13 @@ const HANDSHAKE_RECORD: u8 = 22;
 const RECORD_HEADER: usize = 5;
 
 /// Reads the parts of a message that have their length before them.
-struct Parts<'a> {
+struct FieldReader<'a> {
     message: &'a [u8],
     at: usize,
 }
 
-impl Parts<'_> {
-    /// `width`: the bytes of the length.
+impl FieldReader<'_> {
+    /// The position of the next field. `width`: the number of bytes of its length.
     fn next(&mut self, width: usize) -> Option<Range<usize>> {
         let length = self.message.get(self.at..self.at + width)?;
         let begin = self.at + width;
@@ -53,10 +53,10 @@ impl Parts<'_> {
     }
 }
 
-/// The places of the extensions' numbers and contents in a `ClientHello`. It can lack its end: a resumed session signs the
-/// part before.
+/// The positions of the extensions' numbers and contents in a `ClientHello`. The message can lack its end: a resumed session
+/// signs the part before.
 fn extensions(message: &[u8]) -> Vec<(usize, Range<usize>)> {
-    let mut parts = Parts { message, at: MESSAGE_HEADER + FIXED_FIELDS };
+    let mut parts = FieldReader { message, at: MESSAGE_HEADER + FIXED_FIELDS };
     let mut found = Vec::new();
     // Session, cipher suites and compression methods come before.
     if message.first() == Some(&CLIENT_HELLO)
@@ -80,7 +80,7 @@ fn extensions(message: &[u8]) -> Vec<(usize, Range<usize>)> {
 
 /// Whether this is one whole `ClientHello`.
 fn is_hello(message: &[u8]) -> bool {
-    let mut parts = Parts { message, at: 1 };
+    let mut parts = FieldReader { message, at: 1 };
     message.first() == Some(&CLIENT_HELLO)
         && parts.next(3).is_some_and(|content| content.end == message.len())
 }
@@ -88,7 +88,7 @@ fn is_hello(message: &[u8]) -> bool {
 /// Whether rustls accepts the extension: it needs one name, a host's or an address.
 fn is_usable(content: &[u8]) -> bool {
     const HOST_NAME: usize = 0;
-    let mut parts = Parts { message: content, at: 2 };
+    let mut parts = FieldReader { message: content, at: 2 };
     let kind = content.get(parts.at).copied().map(usize::from);
     parts.at += 1;
     let name = parts.next(2).and_then(|name| str::from_utf8(&content[name]).ok());
@@ -220,7 +220,7 @@ pub struct Greeted<S> {
 #[derive(Debug, Default)]
 struct Greeting {
     received: Vec<u8>,
-    /// These bytes can be read.
+    /// The number of received bytes that may be read.
     ready: usize,
     is_over: bool,
 }
@@ -230,7 +230,7 @@ impl<S> Greeted<S> {
         Greeted { stream, greeting: Some(Greeting::default()) }
     }
 
-    /// For connections to servers.
+    /// A connection to a server, whose bytes pass unchanged.
     pub fn by_server(stream: S) -> Greeted<S> {
         Greeted { stream, greeting: None }
     }

@@ -38,7 +38,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Resu
         let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
         written.map_err(|error| format!("open {}: {}", path.display(), go_text(&error)))
     };
-    // The first of them can be the data directory.
+    // One of the created folders can be the data directory, so all get its mode.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|error| format!("mkdir {}: {}", folder.display(), go_text(&error)))?;
     write(&files.key, &key, 0o600)?;

@@ -43,10 +43,10 @@ pub const CLIENT: &str = "client";
 pub struct Settings {
     pub cert_file: String,
     pub key_file: String,
-    /// Shown to servers in place of `cert_file`.
+    /// The certificate that is shown to servers in place of `cert_file`.
     pub client_cert_file: String,
     pub client_key_file: String,
-    /// With it, clients must show a certificate, as in etcd.
+    /// If this is given, clients must show a certificate, as in etcd.
     pub trusted_ca_file: String,
     pub client_cert_auth: bool,
     pub crl_file: String,
@@ -64,18 +64,18 @@ pub struct Settings {
 pub struct Tls {
     /// [`PEER`] or [`CLIENT`].
     side: &'static str,
-    /// Of [`Settings`].
+    /// A copy of [`Settings::checks_client_address`].
     checks_client_address: bool,
-    current: FromFiles<Current, String>,
+    current: FromFiles<Loaded, String>,
 }
 
-struct Current {
+struct Loaded {
     server: Arc<ServerConfig>,
     /// Verifies clients. `None` if they need no certificate.
     clients: Option<Arc<Verifier>>,
-    /// An error if servers cannot be verified, because the system has no authorities.
+    /// The settings for outgoing connections. An error if servers cannot be verified, because the system has no authorities.
     client: Result<Arc<ClientConfig>, String>,
-    /// Serial numbers.
+    /// The serial numbers of revoked certificates.
     revoked: BTreeSet<Vec<u8>>,
     expiries: Vec<Expiry>,
 }
@@ -93,11 +93,11 @@ impl Tls {
         ];
         let files = given.into_iter().filter(|name| !name.is_empty()).map(PathBuf::from).collect();
         let checks_client_address = settings.checks_client_address;
-        let current = FromFiles::open(files, move || Current::read(side, &settings))?;
+        let current = FromFiles::open(files, move || Loaded::read(side, &settings))?;
         Ok(Arc::new(Tls { side, checks_client_address, current }))
     }
 
-    /// For connections that this member opens.
+    /// The client for connections that this member opens.
     pub fn client(&self) -> Result<Client, String> {
         self.current.current().client.clone().map(Client::new)
     }
@@ -113,8 +113,8 @@ impl Reload for Tls {
     }
 }
 
-impl Current {
-    fn read(side: &str, settings: &Settings) -> Result<Current, String> {
+impl Loaded {
+    fn read(side: &str, settings: &Settings) -> Result<Loaded, String> {
         let Settings { cert_file, key_file, client_cert_file, client_key_file, .. } = settings;
         if cert_file.is_empty() || key_file.is_empty() {
             return Err(format!(
@@ -166,7 +166,7 @@ impl Current {
         };
         let client =
             client::config(&provider, settings.versions, trust, allowed, Some(as_client)).map(Arc::new);
-        Ok(Current { server: Arc::new(server), clients, client, revoked, expiries })
+        Ok(Loaded { server: Arc::new(server), clients, client, revoked, expiries })
     }
 }
 

@@ -3,7 +3,7 @@
 use detcd_x509::Certificate;
 use std::net::IpAddr;
 
-/// A certificate without names is valid from every address.
+/// Checks that the certificate names this address. A certificate without names is valid from every address.
 pub async fn check(certificate: &Certificate, address: IpAddr) -> Result<(), String> {
     let address = address.to_canonical();
     let Certificate { addresses, dns_names, .. } = certificate;
@@ -47,7 +47,7 @@ fn names_in(hosts: &str, address: IpAddr) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A star stands for any number of labels here, as in etcd.
+/// Whether a name matches a pattern. A star stands for any number of labels here, as in etcd.
 fn matches(pattern: &str, name: &str) -> bool {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let pattern = pattern.to_ascii_lowercase();

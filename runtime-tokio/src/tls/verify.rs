@@ -11,7 +11,7 @@ use rustls::{
 };
 use std::{cell::RefCell, io, sync::Arc};
 
-/// `--client-cert-allowed-hostname` and its relatives.
+/// The names that a certificate must have: `--client-cert-allowed-hostname` and the similar flags.
 #[derive(Debug)]
 pub enum Allowed {
     All,
@@ -75,7 +75,7 @@ fn refused(reason: String, alert: CertificateError) -> Error {
 #[derive(Debug)]
 pub struct Verifier {
     purpose: Purpose,
-    /// `None` accepts every certificate.
+    /// The trusted authorities; `None` accepts every certificate.
     roots: Option<Arc<Roots>>,
     allowed: Arc<Allowed>,
     schemes: Vec<SignatureScheme>,
@@ -96,7 +96,7 @@ impl Verifier {
         Verifier { purpose, roots, allowed, schemes, hints }
     }
 
-    /// `shown`: a chain that begins with the other side's own certificate. `now`: seconds since 1970.
+    /// Verifies a chain. `shown` begins with the other side's own certificate. `now`: seconds since 1970.
     pub fn check(&self, shown: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
         let refuse = |error: detcd_x509::Error| {
             let alert = match self.purpose {

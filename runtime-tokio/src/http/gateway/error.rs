@@ -43,7 +43,7 @@ pub fn typed(status: StatusCode, body: Body) -> Response<Body> {
     response
 }
 
-/// The mapping of grpc-gateway.
+/// The HTTP status for a gRPC code, as in grpc-gateway.
 pub fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

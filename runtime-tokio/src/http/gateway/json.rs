@@ -17,7 +17,7 @@ pub fn to_wire(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, String
     }
 }
 
-/// Field names as in the .proto files, 64-bit integers as strings, default values omitted.
+/// Converts a message to JSON: field names as in the .proto files, 64-bit integers as strings, default values omitted.
 pub fn from_wire(message: &MessageDescriptor, wire: Bytes) -> Result<Vec<u8>, String> {
     let message = DynamicMessage::decode(message.clone(), wire).map_err(|error| error.to_string())?;
     let options = SerializeOptions::new().use_proto_field_name(true);
@@ -60,7 +60,7 @@ pub struct SizeMax {
 #[derive(Debug, Default)]
 pub struct Objects {
     waiting: Vec<u8>,
-    /// Values that began in the current object.
+    /// The number of values that have begun in the current object.
     values: usize,
     /// Bytes of `waiting` already scanned.
     seen: usize,
@@ -78,7 +78,7 @@ impl Objects {
         self.waiting.extend_from_slice(bytes);
     }
 
-    /// Whether what is buffered is too large for an object.
+    /// Whether the buffered bytes exceed the limits for one object.
     pub fn is_over(&self, max: SizeMax) -> bool {
         self.waiting.len() > max.bytes || self.values > max.values
     }

@@ -39,7 +39,7 @@ const STANDARD: [&str; 24] = [
     "warning",
 ];
 
-/// `caller`: the client's address.
+/// The gRPC metadata for the headers of a request. `caller`: the client's address.
 pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {

@@ -63,7 +63,7 @@ pub async fn answer<B: RequestBody>(
     if !is_post(&request) {
         return error(&Status::unimplemented("Method Not Allowed"));
     }
-    match carry_out(services, caller, &method, request).await {
+    match start_call(services, caller, &method, request).await {
         Ok(response) => response,
         Err(status) => error(&status),
     }
@@ -80,8 +80,8 @@ fn is_post<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && !(form() && other())
 }
 
-/// Errors are returned before the response starts.
-async fn carry_out<B: RequestBody>(
+/// Makes the call and begins the response. Returns the errors that occur before the response starts.
+async fn start_call<B: RequestBody>(
     services: &Services,
     caller: Option<IpAddr>,
     method: &MethodDescriptor,

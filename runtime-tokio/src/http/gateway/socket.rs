@@ -80,7 +80,7 @@ pub fn open(
     response
 }
 
-/// `Bearer, <token>`.
+/// The token in the sub-protocols `Bearer, <token>`.
 fn protocol_token(headers: &HeaderMap) -> Option<&str> {
     let protocol = headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     Some(protocol.strip_prefix(BEARER)?.strip_prefix(',')?.trim())

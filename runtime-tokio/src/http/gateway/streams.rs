@@ -90,7 +90,7 @@ pub struct Lines {
     message: MessageDescriptor,
     first: Option<Bytes>,
     replies: Replies,
-    /// The next line, while it is made.
+    /// The conversion of the next response to JSON, while it runs.
     line: Option<Running<Result<Bytes, Status>>>,
     ended: bool,
 }

@@ -155,7 +155,7 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
     let versions = meters.cluster_versions.beside(view.cluster_version.as_deref().cloned());
     let versions: Vec<_> = versions
         .iter()
-        // Without the patch version, which is always zero.
+        // The label omits the patch version, which is always zero.
         .map(|(version, is_now)| (version.rsplit_once('.').map_or(&**version, |(short, _)| short), *is_now))
         .map(|(version, is_now)| ([("cluster_version", version)], flag(is_now)))
         .collect();
@@ -283,7 +283,7 @@ fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
     );
 }
 
-/// A series appears with its first sample.
+/// Whether a histogram has samples. Its series appears with the first one.
 fn is_used(histogram: &Histogram) -> bool {
     histogram.buckets().iter().any(|(_, count)| *count > 0)
 }

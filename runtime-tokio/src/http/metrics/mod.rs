@@ -36,7 +36,7 @@ pub struct Metrics {
     scraping: IntGauge,
     checks: IntCounterVec,
     checked: IntGaugeVec,
-    /// In seconds since the Unix epoch.
+    /// The start of the process, in seconds since 1970.
     started: f64,
     certificates: Vec<Arc<dyn Reload>>,
 }

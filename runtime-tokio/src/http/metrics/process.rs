@@ -71,7 +71,7 @@ fn network_bytes() -> io::Result<(u64, u64)> {
     ip_octets(&text).ok_or_else(|| io::Error::other("no octet counters in netstat"))
 }
 
-/// The file has a line of names and a line of values for each protocol.
+/// Parses the counts of received and sent IP bytes. The file has a line of names and a line of values for each protocol.
 fn ip_octets(text: &str) -> Option<(u64, u64)> {
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (names, values) = (lines.next()?, lines.next()?);

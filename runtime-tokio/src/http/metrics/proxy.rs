@@ -10,7 +10,7 @@ pub struct ProxyMetrics {
     pub cache_hits: IntGauge,
     pub cache_misses: IntGauge,
     registry: Registry,
-    /// In seconds since the Unix epoch.
+    /// The start of the process, in seconds since 1970.
     started: f64,
 }
 

@@ -1,4 +1,5 @@
-//! Says, in the transaction that deletes, which node was deleted and how: single keys do not tell watchers.
+//! The record that a deleting transaction writes: which node was deleted, and how. Watchers cannot tell that from the
+//! deleted keys alone.
 use super::{
     Session,
     node::{Action, Node},
@@ -11,10 +12,10 @@ use detcd_proto::etcdserverpb::{RequestOp, TxnRequest, TxnResponse};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// [`Action::Expire`] if the node expired earlier, and this removes what was below it.
+    /// [`Action::Expire`] if the node expired earlier, and this deletion removes the nodes below it.
     pub action: Action,
     pub path: Path,
-    /// These are 0 if they are not known.
+    /// The node's indexes and its time of expiry; each is 0 if it is not known.
     pub created: i64,
     pub modified: i64,
     pub expires: u64,
@@ -54,7 +55,7 @@ impl Deletion {
         txn::put(DELETED, self.record(), 0)
     }
 
-    /// The node as it was, for watchers that do not see its key. It was a directory.
+    /// The deleted node, for watchers that do not see its key. Such a node was a directory.
     pub fn node(&self) -> Node {
         let Deletion { path, created, modified, expires, .. } = self.clone();
         Node { path, created, modified, expires, ..Node::root() }

@@ -24,7 +24,7 @@ impl Event {
         self.action == Action::Create || (self.action == Action::Set && self.prev.is_none())
     }
 
-    /// A line. `is_short`: without the nodes, if the change is not a deletion.
+    /// The event as a line of JSON. `is_short`: without the nodes, if the change is not a deletion.
     pub fn json(&self, is_short: bool) -> Bytes {
         let Event { action, node, prev, revision } = self;
         let is_deletion = matches!(action, Action::Delete | Action::CompareAndDelete | Action::Expire);
@@ -41,18 +41,18 @@ impl Event {
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// The place in history that an answer belongs to.
+/// The revision, Raft index and term that the headers of a response report.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct IndexHeaders {
     revision: i64,
     applied: u64,
     term: u64,
 }
 
-impl Place {
-    pub fn of(node: &Session, revision: i64) -> Place {
+impl IndexHeaders {
+    pub fn of(node: &Session, revision: i64) -> IndexHeaders {
         let status = node.latest().raft_status;
-        Place { revision, applied: status.applied, term: status.term }
+        IndexHeaders { revision, applied: status.applied, term: status.term }
     }
 
     pub fn answer(self, json: Bytes) -> Response<Body> {

@@ -69,7 +69,7 @@ pub async fn machines(session: &Session) -> Answer {
     answer
 }
 
-/// `name`: what follows `/v2/members`, without a slash.
+/// Serves `/v2/members`. `name`: the rest of the path, without a slash.
 pub async fn answer(session: &Session, name: &str, head: &Parts, body: ReadToEnd) -> Answer {
     if head.method == Method::GET {
         return list(session, name).await;

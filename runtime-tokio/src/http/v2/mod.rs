@@ -91,7 +91,8 @@ impl Api {
         Arc::new(Api { node, net, tokens, counts, in_order, started_nanos, sweeper })
     }
 
-    /// `common_name`: that of the client's certificate, if it names the user. `audit`: the log and the client's address.
+    /// Serves a request. `common_name`: that of the client's certificate, if it names the user. `audit`: the log and the
+    /// client's address.
     pub async fn answer(
         &self,
         request: Request<ReadToEnd>,

@@ -19,7 +19,7 @@ pub enum Action {
     CompareAndSwap,
     /// A new TTL, which watchers do not see.
     Refresh,
-    /// The directory was made for a node below it, which watchers do not see either.
+    /// The directory was created for a node below it. Watchers do not see that.
     Parent,
     Delete,
     CompareAndDelete,
@@ -39,7 +39,7 @@ const ACTIONS: [(Action, &str); 9] = [
 ];
 
 impl Action {
-    /// As in events and records.
+    /// The name in events and records.
     pub fn name(self) -> &'static str {
         ACTIONS.iter().find(|(action, _)| *action == self).map_or("", |(_, name)| name)
     }
@@ -56,12 +56,12 @@ impl Action {
 #[derive(Clone, Debug)]
 pub struct Node {
     pub path: Path,
-    /// `None` for a directory.
+    /// The value of a file; `None` for a directory.
     pub value: Option<Bytes>,
     pub action: Action,
     pub created: i64,
     pub modified: i64,
-    /// Nanoseconds since 1970; 0 for never.
+    /// The time of expiry in nanoseconds since 1970; 0 for never.
     pub expires: u64,
     pub lease: i64,
     /// The record was not written by this API: it counts as a file.
@@ -110,7 +110,7 @@ impl Node {
         Node::parse(path, value, record.create_revision(), record.mod_revision(), record.lease())
     }
 
-    /// `None` if the key belongs to no node.
+    /// The node that a key-value pair stores. `None` if the key belongs to no node.
     pub fn of_pair(pair: &KeyValue) -> Option<Node> {
         let path = Path::of_key(&pair.key)?;
         let KeyValue { value, create_revision, mod_revision, lease, .. } = pair;

@@ -6,9 +6,9 @@ use detcd_core::KeyRange;
 pub const RESERVED: &[u8] = b"/_v2/";
 /// The prefix of a node's path in its key.
 const TREE: &[u8] = b"/_v2/keys";
-/// The last deletion; see `docs/formats/v2.md`.
+/// The key that records the last deletion; see `docs/formats/v2.md`.
 pub const DELETED: Bytes = Bytes::from_static(b"/_v2/deleted");
-/// Changes with each in-order key.
+/// A key that is written together with each in-order key.
 pub const ORDERED: Bytes = Bytes::from_static(b"/_v2/ordered");
 
 /// A clean path: empty for the root, else `/a/b`.
@@ -36,7 +36,7 @@ impl Path {
         Path(elements.iter().flat_map(|element| [&b"/"[..], element]).flatten().copied().collect())
     }
 
-    /// `None` for a key of something else.
+    /// The path of a node's key. `None` for any other key.
     pub fn of_key(key: &[u8]) -> Option<Path> {
         let path = key.strip_prefix(TREE)?;
         path.starts_with(b"/").then(|| Path(path.to_vec()))
@@ -76,7 +76,7 @@ impl Path {
         self.0.strip_prefix(&other.0[..]).is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
     }
 
-    /// Whether a name that begins with `_` is on the way down from `above`, which hides the path there.
+    /// Whether an element between `above` and this path begins with `_`, which hides the path from `above`.
     pub fn is_hidden_from(&self, above: &Path) -> bool {
         let rest = self.0.strip_prefix(&above.0[..]).unwrap_or_default();
         rest.windows(2).any(|pair| pair == b"/_")
@@ -86,7 +86,7 @@ impl Path {
         &self.0
     }
 
-    /// Empty for the root.
+    /// The path as text; empty for the root.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.0).into_owned()
     }

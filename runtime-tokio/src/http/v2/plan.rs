@@ -13,9 +13,9 @@ use bytes::Bytes;
 use detcd_core::store::Keyspace;
 use detcd_proto::etcdserverpb::{RequestOp, TxnRequest};
 
-/// A write, its parameters checked.
+/// A write whose parameters have been checked.
 #[derive(Debug)]
-pub struct Order<'a> {
+pub struct WriteRequest<'a> {
     pub path: &'a Path,
     pub given: &'a Parameters,
     pub kind: Operation,
@@ -42,10 +42,9 @@ pub struct Plan {
     guards: Guards,
     ops: Vec<RequestOp>,
     pub action: Action,
-    /// The node after the write; its indexes are 0 if they are the revision of the write. The one that was there, for
-    /// deletions.
+    /// The node after the write; its indexes are 0 if they are the revision of the write. For a deletion, the deleted node.
     pub node: Node,
-    /// `None` if only the answer to the last put tells it.
+    /// The node before the write. The outer `None`: it is known only from the response to the last put.
     pub prev: Option<Option<Node>>,
 }
 
@@ -61,35 +60,35 @@ impl Plan {
 }
 
 #[derive(Debug)]
-pub enum Stop {
+pub enum PlanError {
     Refused(Error),
     /// The remnants of this expired directory must be removed first.
     Remnants(Path),
 }
 
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        Stop::Refused(error)
+impl From<Error> for PlanError {
+    fn from(error: Error) -> PlanError {
+        PlanError::Refused(error)
     }
 }
 
-pub fn plan(keyspace: &Keyspace, order: &Order<'_>) -> Result<Plan, Stop> {
-    let mut planner = Planner { keyspace, order, guards: Guards::default(), ops: Vec::new() };
-    let is_read_only =
-        order.path.is_root() && !matches!(order.kind, Operation::CreateInOrder | Operation::CompareAndDelete);
+pub fn plan(keyspace: &Keyspace, request: &WriteRequest<'_>) -> Result<Plan, PlanError> {
+    let mut planner = Planner { keyspace, request, guards: Guards::default(), ops: Vec::new() };
+    let is_read_only = request.path.is_root()
+        && !matches!(request.kind, Operation::CreateInOrder | Operation::CompareAndDelete);
     if is_read_only {
         return Err(planner.refused(Kind::RootReadOnly, "/").into());
     }
-    match order.kind {
+    match request.kind {
         Operation::Set => planner.set(),
-        Operation::Create => planner.create(order.path.clone()),
+        Operation::Create => planner.create(request.path.clone()),
         Operation::CreateInOrder => {
-            // Of two such writes the second is planned after the first was applied, so names ascend in the order of
-            // their revisions.
+            // Of two in-order writes, the second is planned after the first was applied. So names ascend with their
+            // revisions.
             let seen = keyspace.get(&ORDERED, 0).map_or(0, |record| record.mod_revision());
             planner.guards.unchanged(ORDERED, seen);
             planner.ops.push(txn::put(ORDERED, Bytes::new(), 0));
-            planner.create(order.path.child(&format!("{:020}", keyspace.revision() + 1)))
+            planner.create(request.path.child(&format!("{:020}", keyspace.revision() + 1)))
         }
         Operation::Update => planner.update(),
         Operation::CompareAndSwap => planner.swap(),
@@ -100,7 +99,7 @@ pub fn plan(keyspace: &Keyspace, order: &Order<'_>) -> Result<Plan, Stop> {
 
 struct Planner<'a> {
     keyspace: &'a Keyspace,
-    order: &'a Order<'a>,
+    request: &'a WriteRequest<'a>,
     guards: Guards,
     ops: Vec<RequestOp>,
 }
@@ -111,7 +110,7 @@ impl Planner<'_> {
     }
 
     /// Creates the missing directories above the path.
-    fn make_parents(&mut self, path: &Path) -> Result<(), Stop> {
+    fn make_parents(&mut self, path: &Path) -> Result<(), PlanError> {
         let mut is_new = false;
         for above in path.above() {
             match tree::look(self.keyspace, &above).filter(|_| !is_new) {
@@ -130,16 +129,16 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// A new node must not have what an expired directory left.
-    fn require_nothing_below(&mut self, path: &Path) -> Result<(), Stop> {
+    /// Requires that no remnants of an expired directory lie below a new node.
+    fn require_nothing_below(&mut self, path: &Path) -> Result<(), PlanError> {
         if self.keyspace.range(&path.range_below(), 0).next().is_some() {
-            return Err(Stop::Remnants(path.clone()));
+            return Err(PlanError::Remnants(path.clone()));
         }
         self.guards.nothing_below(path);
         Ok(())
     }
 
-    /// Writes the node with the order's TTL. `created`: 0 for the revision of the write.
+    /// Writes the node with the requested TTL. `created`: 0 for the revision of the write.
     fn put(
         self,
         path: Path,
@@ -148,7 +147,7 @@ impl Planner<'_> {
         created: i64,
         prev: Option<Option<Node>>,
     ) -> Plan {
-        let Order { given, expires, lease, .. } = *self.order;
+        let WriteRequest { given, expires, lease, .. } = *self.request;
         let Planner { guards, mut ops, .. } = self;
         let stored = if given.refresh && action != Action::Create { Action::Refresh } else { action };
         let record = Node::record(value.as_deref(), stored, created, expires);
@@ -158,13 +157,13 @@ impl Planner<'_> {
     }
 
     fn new_value(&self) -> Option<Bytes> {
-        (!self.order.given.dir).then(|| Bytes::copy_from_slice(&self.order.given.value))
+        (!self.request.given.dir).then(|| Bytes::copy_from_slice(&self.request.given.value))
     }
 
-    fn set(mut self) -> Result<Plan, Stop> {
-        let path = self.order.path.clone();
+    fn set(mut self) -> Result<Plan, PlanError> {
+        let path = self.request.path.clone();
         let found = match tree::find(self.keyspace, &path) {
-            Err(error) if error.kind == Kind::KeyNotFound && !self.order.given.refresh => None,
+            Err(error) if error.kind == Kind::KeyNotFound && !self.request.given.refresh => None,
             found => Some(found?),
         };
         if found.as_ref().is_some_and(Node::is_dir) {
@@ -173,23 +172,23 @@ impl Planner<'_> {
         self.make_parents(&path)?;
         match &found {
             None => self.guards.absent(&path),
-            Some(node) if node.is_foreign || self.order.given.refresh => self.guards.node(node),
+            Some(node) if node.is_foreign || self.request.given.refresh => self.guards.node(node),
             // Other writers may change the value meanwhile.
             Some(_) => self.guards.is_file(&path),
         }
         // An expired directory may have left something below the path.
-        if self.order.given.dir || found.is_none() {
+        if self.request.given.dir || found.is_none() {
             self.require_nothing_below(&path)?;
         }
         let value = self.new_value();
         let value = match found {
-            Some(node) if self.order.given.refresh => value.and(node.value),
+            Some(node) if self.request.given.refresh => value.and(node.value),
             _ => value,
         };
         Ok(self.put(path, value, Action::Set, 0, None))
     }
 
-    fn create(mut self, path: Path) -> Result<Plan, Stop> {
+    fn create(mut self, path: Path) -> Result<Plan, PlanError> {
         self.make_parents(&path)?;
         if tree::find(self.keyspace, &path).is_ok() {
             return Err(self.refused(Kind::NodeExist, path.text()).into());
@@ -200,32 +199,32 @@ impl Planner<'_> {
         Ok(self.put(path, value, Action::Create, 0, Some(None)))
     }
 
-    /// The node that the order changes, which must stay as it is until then.
+    /// The node that the write changes. A guard ensures that it is unchanged when the write is applied.
     fn existing(&mut self) -> Result<Node, Error> {
-        let node = tree::find(self.keyspace, self.order.path)?;
+        let node = tree::find(self.keyspace, self.request.path)?;
         self.guards.all_above(&node.path);
         self.guards.node(&node);
         Ok(node)
     }
 
-    fn update(mut self) -> Result<Plan, Stop> {
+    fn update(mut self) -> Result<Plan, PlanError> {
         let node = self.existing()?;
-        let given = self.order.given;
+        let given = self.request.given;
         if node.is_dir() && !given.value.is_empty() {
             return Err(self.refused(Kind::NotFile, node.path.text()).into());
         }
         Ok(self.replace(node, Action::Update))
     }
 
-    fn swap(mut self) -> Result<Plan, Stop> {
+    fn swap(mut self) -> Result<Plan, PlanError> {
         let node = self.existing()?;
         self.compare(&node)?;
         Ok(self.replace(node, Action::CompareAndSwap))
     }
 
-    /// Keeps the index of the node's creation, and its value if only the TTL is new.
+    /// Replaces a node. It keeps its index of creation, and its value if only the TTL is new.
     fn replace(self, node: Node, action: Action) -> Plan {
-        let given = self.order.given;
+        let given = self.request.given;
         let value = match &node.value {
             Some(_) if !given.refresh => Some(Bytes::copy_from_slice(&given.value)),
             old => old.clone(),
@@ -233,10 +232,10 @@ impl Planner<'_> {
         self.put(node.path.clone(), value, action, node.created, Some(Some(node)))
     }
 
-    /// `prevValue` and `prevIndex`, for files only.
+    /// Checks `prevValue` and `prevIndex`, which apply to files only.
     fn compare(&self, node: &Node) -> Result<(), Error> {
         let Some(value) = &node.value else { return Err(self.refused(Kind::NotFile, node.path.text())) };
-        let given = self.order.given;
+        let given = self.request.given;
         let text = |value| String::from_utf8_lossy(value).into_owned();
         let values = || format!("[{} != {}]", text(&given.prev_value), text(value));
         let indexes = || format!("[{} != {}]", given.prev_index, node.modified);
@@ -251,9 +250,9 @@ impl Planner<'_> {
         Err(self.refused(Kind::TestFailed, cause))
     }
 
-    fn delete(mut self) -> Result<Plan, Stop> {
+    fn delete(mut self) -> Result<Plan, PlanError> {
         let node = self.existing()?;
-        let Parameters { dir, recursive, .. } = *self.order.given;
+        let Parameters { dir, recursive, .. } = *self.request.given;
         if node.is_dir() {
             if !dir && !recursive {
                 return Err(self.refused(Kind::NotFile, node.path.text()).into());
@@ -267,11 +266,11 @@ impl Planner<'_> {
         Ok(self.remove(node, Action::Delete))
     }
 
-    /// Remnants of expired directories do not count as children.
-    fn require_empty(&mut self, path: &Path) -> Result<(), Stop> {
+    /// Requires a directory without children. Remnants of expired directories do not count.
+    fn require_empty(&mut self, path: &Path) -> Result<(), PlanError> {
         if let Some(record) = self.keyspace.range(&path.range_below(), 0).next() {
             return Err(match tree::missing_above(self.keyspace, record) {
-                Some(expired) => Stop::Remnants(expired),
+                Some(expired) => PlanError::Remnants(expired),
                 None => self.refused(Kind::DirNotEmpty, path.text()).into(),
             });
         }
@@ -279,7 +278,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn compare_and_delete(mut self) -> Result<Plan, Stop> {
+    fn compare_and_delete(mut self) -> Result<Plan, PlanError> {
         let node = self.existing()?;
         self.compare(&node)?;
         Ok(self.remove(node, Action::CompareAndDelete))

@@ -1,5 +1,7 @@
 //! GET of keys. A directory is written piece by piece from one frozen state, so a large tree takes no memory.
-use super::{Api, Session, error::Error, event::Place, form::Parameters, node::Node, path::Path, tree};
+use super::{
+    Api, Session, error::Error, event::IndexHeaders, form::Parameters, node::Node, path::Path, tree,
+};
 use crate::http::gateway::json::escape_markup;
 use bytes::Bytes;
 use detcd_core::{KeyRange, store::Keyspace};
@@ -17,20 +19,20 @@ const PIECE_BYTES: usize = 64 * 1024;
 const PIECE_RECORDS: usize = 4096;
 
 impl Api {
-    /// `caller`: the member, acting for a user who may read the tree.
+    /// Serves a GET without `wait`. `caller`: the member, acting for a user who may read the tree.
     pub fn read(&self, caller: &Session, path: &Path, given: &Parameters) -> Result<Response<Body>, Error> {
         let update = caller.latest();
         let keyspace = &update.view.keyspace;
         let found = tree::find(keyspace, path);
         self.counts.read(found.is_ok());
         let mut listing = Listing::new(keyspace.clone(), found?, given.recursive);
-        let place = Place::of(caller, keyspace.revision());
+        let indexes = IndexHeaders::of(caller, keyspace.revision());
         let first = listing.next_piece().unwrap_or_default();
         if listing.levels.is_empty() {
-            return Ok(place.answer(first));
+            return Ok(indexes.answer(first));
         }
         listing.first = Some(first);
-        Ok(place.stream(Body::new(listing)))
+        Ok(indexes.stream(Body::new(listing)))
     }
 }
 
@@ -60,8 +62,8 @@ impl Level {
         Level { prefix, rest: directory.path.range_below(), has_children: false, tail: directory.tail() }
     }
 
-    /// The next child at or after this key.
-    fn go_on_at(&mut self, key: Vec<u8>) {
+    /// Continues the listing with the first child at or after this key.
+    fn continue_at(&mut self, key: Vec<u8>) {
         self.rest.start = key.into();
     }
 }
@@ -79,7 +81,7 @@ impl Listing {
         Listing { keyspace, is_recursive, first: None, levels, json }
     }
 
-    /// `None` at the end.
+    /// The next piece of the JSON; `None` at the end.
     fn next_piece(&mut self) -> Option<Bytes> {
         let mut visited = 0;
         while self.json.len() < PIECE_BYTES && visited < PIECE_RECORDS && !self.levels.is_empty() {
@@ -99,9 +101,9 @@ impl Listing {
             let key = record.key();
             let name = key.get(level.prefix.len()..).unwrap_or_default();
             if let Some(slash) = name.iter().position(|byte| *byte == b'/') {
-                // Below a child, which was listed before, or has expired.
+                // The key lies below a child that is already listed or has expired. Skip all keys below that child.
                 let child = key.get(..level.prefix.len() + slash).unwrap_or_default();
-                level.go_on_at([child, b"0"].concat());
+                level.continue_at([child, b"0"].concat());
                 return visited;
             }
             if !name.starts_with(b"_")
@@ -112,7 +114,7 @@ impl Listing {
                 level.has_children = true;
                 self.json += &node.head();
                 if self.is_recursive && node.is_dir() {
-                    level.go_on_at([key, &[0]].concat());
+                    level.continue_at([key, &[0]].concat());
                     self.levels.push(Level::new(&node));
                     return visited;
                 }
@@ -120,7 +122,7 @@ impl Listing {
                 self.json.push('}');
             }
             if self.json.len() >= PIECE_BYTES || visited >= PIECE_RECORDS {
-                level.go_on_at([key, &[0]].concat());
+                level.continue_at([key, &[0]].concat());
                 return visited;
             }
         }

@@ -32,7 +32,7 @@ pub struct Counts {
     swaps: Outcomes,
     compared_deletes: Outcomes,
     pub expired: Count,
-    /// A gauge.
+    /// The number of current watchers.
     pub watchers: Count,
 }
 
@@ -105,7 +105,7 @@ struct FollowerJson {
     counts: Sent,
 }
 
-/// In milliseconds.
+/// Round-trip times, in milliseconds.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Latency {
@@ -166,7 +166,7 @@ impl Api {
         })
     }
 
-    /// Latencies are those of the probes between members, as far as their histogram tells.
+    /// The statistics of followers. Latencies are estimated from the histogram of the probes between members.
     fn follower_stats(&self, leader: MemberId) -> String {
         let followers = self.net.links().into_iter().map(|(id, link, _)| {
             let buckets = link.round_trip.buckets();

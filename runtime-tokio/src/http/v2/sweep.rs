@@ -18,18 +18,18 @@ use detcd_proto::{
 use std::time::Duration;
 use tokio::{task::yield_now, time::sleep};
 
-/// Members that do not lead leave the leader this much time before they look.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A follower waits this long for the leader to remove the remnants of a directory.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Other tasks run after this many records.
+/// The scan yields to other tasks after this many records.
 const SLICE_RECORDS: usize = 1024;
 
-/// Runs until it is aborted.
+/// Removes the remnants of expired directories until the task is aborted.
 pub async fn run(node: Session, counts: std::sync::Arc<Counts>) {
     node.ready().await;
     loop {
-        // The member is stopping, has no leader, or is a learner.
+        // After an error, the loop tries again: the member is stopping, has no leader, or is a learner.
         watch(&node, &counts).await.ok();
         sleep(PAUSE).await;
     }
@@ -56,8 +56,8 @@ async fn watch(node: &Session, counts: &Counts) -> Result<(), ClientError> {
     }
 }
 
-/// Removes what is below the node if it was a directory that expired. `left_to_leader`: the leader has had its time for
-/// everything up to this revision.
+/// Removes the nodes below an expired directory. `left_to_leader`: the wait for the leader is over for all expiries up to
+/// this revision.
 async fn expire(
     node: &Session,
     counts: &Counts,
@@ -77,7 +77,7 @@ async fn expire(
     }
     if update.raft_status.leader != Some(node.config().me.id) && revision > *left_to_leader {
         *left_to_leader = keyspace.revision();
-        sleep(PATIENCE).await;
+        sleep(LEADER_WAIT).await;
     }
     let before = change.prev_kv.as_ref().and_then(Node::of_pair);
     remove(node, before.unwrap_or(Node { path, ..Node::root() })).await
@@ -93,7 +93,7 @@ async fn remove(node: &Session, directory: Node) -> Result<(), ClientError> {
     deletion::remove_remnants(&as_root(node), Deletion::of(&directory, Action::Expire)).await
 }
 
-/// Finds what expired while no member looked.
+/// Removes the remnants of directories that expired while no member was watching.
 async fn remove_all(node: &Session) -> Result<(), ClientError> {
     let mut rest = Path::default().range_below();
     loop {

@@ -26,7 +26,7 @@ pub fn find(keyspace: &Keyspace, path: &Path) -> Result<Node, Error> {
     look(keyspace, path).ok_or_else(|| missing(path))
 }
 
-/// The topmost missing directory above a record, which is a remnant then.
+/// The topmost missing directory above a record. If there is one, the record is a remnant.
 pub fn missing_above(keyspace: &Keyspace, record: &Record) -> Option<Path> {
     let path = Path::of_key(record.key())?;
     path.above().find(|above| keyspace.get(&above.key(), 0).is_none())

@@ -1,4 +1,4 @@
-//! The parts of transactions.
+//! The comparisons and operations from which v2 writes build their transactions.
 use super::{
     node::{BETWEEN_DIRECTORY_AND_FILE, Node},
     path::Path,
@@ -51,7 +51,7 @@ impl Guards {
         self.add(path.key(), Bytes::new(), between, result);
     }
 
-    /// For nodes that the request does not change.
+    /// Requires that every ancestor of the path is still a directory.
     pub fn all_above(&mut self, path: &Path) {
         path.above().for_each(|above| self.is_dir(&above));
     }
@@ -61,13 +61,13 @@ impl Guards {
     }
 }
 
-/// Returns the pair that was there before.
+/// A put that returns the previous key-value pair.
 pub fn put(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
     let put = PutRequest { key, value, lease, prev_kv: true, ..Default::default() };
     RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-/// An empty end is a single key.
+/// A deletion of a range, or of a single key if the end is empty.
 pub fn delete((key, range_end): (Bytes, Bytes)) -> RequestOp {
     let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
     RequestOp { request: Some(Request::RequestDeleteRange(delete)) }

@@ -3,7 +3,7 @@ use super::{
     Api, Session,
     deletion::Deletion,
     error::{Error, Kind},
-    event::{Event, Place},
+    event::{Event, IndexHeaders},
     form::Parameters,
     node::{Action, Node},
     path::Path,
@@ -23,11 +23,12 @@ use hyper::body::Frame;
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 use tonic::body::Body;
 
-/// A watcher can hear of a change just before the state with it is published.
+/// The pause between two looks at the latest state: an event can arrive just before its state is published.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
 
 impl Api {
-    /// `caller`: the member, acting for a user who may read the tree. The answer begins at once, as in etcd.
+    /// Serves a GET with `wait`. The response begins at once, as in etcd. `caller`: the member, acting for a user who may
+    /// read the tree.
     pub async fn wait(
         &self,
         caller: &Session,
@@ -60,7 +61,7 @@ impl Api {
             let event = waiter.next().await?;
             Some((Ok::<_, Infallible>(Frame::data(event)), waiter))
         }));
-        Ok(Place::of(caller, revision).stream(Body::new(body)))
+        Ok(IndexHeaders::of(caller, revision).stream(Body::new(body)))
     }
 }
 
@@ -70,7 +71,7 @@ async fn watch(
     is_recursive: bool,
     start_revision: i64,
 ) -> Result<WatchReplies, ClientError> {
-    // Below a path are the keys that continue with a slash; a few neighbours between are ignored later.
+    // The keys below a path continue it with a slash. The range includes a few neighbours, which are filtered out later.
     let (key, range_end) = match (path.is_root(), is_recursive) {
         (true, true) => path.below(),
         (false, true) => (path.key(), path.below().1),
@@ -118,7 +119,8 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// `None` once the only event was returned, or if the history was compacted: the client asks again and learns it.
+    /// The next event. `None` after the only event, or if the history was compacted: the client learns that when it asks
+    /// again.
     async fn next(&mut self) -> Option<Bytes> {
         while !self.has_ended {
             if let Some(event) = self.events.pop_front() {
@@ -139,7 +141,7 @@ impl Waiter {
             || (self.is_recursive && path.is_within(&self.path) && !path.is_hidden_from(&self.path))
     }
 
-    /// The event of one revision, if there is one for this watcher. `None` outside if it was compacted.
+    /// The event of one revision, if there is one for this watcher. The outer `None`: the revision was compacted.
     async fn event(&self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
         let seen = changes.iter().filter(|change| {
             let path = change.kv.as_ref().and_then(|pair| Path::of_key(&pair.key));
@@ -169,7 +171,7 @@ impl Waiter {
             return Some(node.map(|node| Event { action: Action::Expire, node, prev, revision }));
         };
         if deletion.action == Action::Expire && deletion.path.is_within(&self.path) {
-            // The watcher saw the directory expire.
+            // The watcher already got an event when the directory expired.
             return Some(None);
         }
         let is_own =

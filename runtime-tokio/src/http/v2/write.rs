@@ -1,13 +1,14 @@
-//! PUT, POST and DELETE of keys: plans on the latest state, and plans again if the transaction finds another one.
+//! PUT, POST and DELETE of keys. A write is planned on the latest state, and planned again if its transaction finds that
+//! state changed.
 use super::{
     Api, Session,
     deletion::{self, Deletion},
     error::{Error, Kind},
-    event::{Event, Place},
+    event::{Event, IndexHeaders},
     form::Parameters,
     node::{self, Action, Node},
     path::Path,
-    plan::{Operation, Order, Plan, Stop, plan},
+    plan::{Operation, Plan, PlanError, WriteRequest, plan},
 };
 use detcd_core::{ClientError, Code};
 use detcd_proto::etcdserverpb::{
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
-/// etcd's choice of operation.
+/// The operation that etcd chooses for this method and these parameters.
 fn operation(method: &Method, given: &Parameters) -> Operation {
     let compares = given.prev_index > 0 || !given.prev_value.is_empty();
     match (method, given.prev_exist) {
@@ -33,7 +34,7 @@ fn operation(method: &Method, given: &Parameters) -> Operation {
 }
 
 impl Api {
-    /// `caller`: the member, acting for a user who may read the tree.
+    /// Serves a write. `caller`: the member, acting for a user who may read the tree.
     pub async fn write(
         &self,
         caller: &Session,
@@ -43,9 +44,9 @@ impl Api {
     ) -> Result<Response<Body>, Error> {
         let kind = operation(method, given);
         let expires = given.ttl.map_or(0, node::expiry);
-        let mut order = Order { path, given, kind, expires, lease: 0 };
+        let mut request = WriteRequest { path, given, kind, expires, lease: 0 };
         let deadline = Instant::now() + Duration::from_nanos(caller.config().request_timeout().0);
-        // Writers of in-order keys exclude each other; here they need not try in vain.
+        // The transactions of concurrent in-order writes conflict. The lock spares those of this member their retries.
         let _turn = match kind {
             Operation::CreateInOrder => {
                 let turn = timeout_at(deadline, self.in_order.lock()).await;
@@ -53,12 +54,12 @@ impl Api {
             }
             _ => None,
         };
-        let written = self.apply(caller, &mut order, deadline).await;
+        let written = self.apply(caller, &mut request, deadline).await;
         self.counts.count(kind, written.is_ok());
         // Each lease is made for one write of one node.
         let unused = match &written {
             Ok(event) => event.prev.iter().find(|node| !node.is_foreign).map_or(0, |node| node.lease),
-            Err(_) => order.lease,
+            Err(_) => request.lease,
         };
         if unused != 0 {
             let caller = caller.clone();
@@ -66,7 +67,8 @@ impl Api {
             tokio::spawn(async move { caller.lease_revoke(LeaseRevokeRequest { id: unused }).await });
         }
         let event = written?;
-        let mut answer = Place::of(caller, event.revision).answer(event.json(given.no_value_on_success));
+        let mut answer =
+            IndexHeaders::of(caller, event.revision).answer(event.json(given.no_value_on_success));
         if event.is_created() {
             *answer.status_mut() = StatusCode::CREATED;
         }
@@ -76,34 +78,34 @@ impl Api {
     async fn apply(
         &self,
         caller: &Session,
-        order: &mut Order<'_>,
+        request: &mut WriteRequest<'_>,
         deadline: Instant,
     ) -> Result<Event, Error> {
-        // A plan needs no fresh state, because its transaction checks it. A refusal does.
+        // A plan may rest on a stale state, because its transaction checks it. An error is returned only from a fresh state.
         let mut is_fresh = false;
         let mut emptied = None;
         while Instant::now() < deadline {
             let update = caller.latest();
-            match plan(&update.view.keyspace, order) {
-                Err(Stop::Refused(error)) if is_fresh => return Err(error),
-                Err(Stop::Refused(_)) => {
+            match plan(&update.view.keyspace, request) {
+                Err(PlanError::Refused(error)) if is_fresh => return Err(error),
+                Err(PlanError::Refused(_)) => {
                     super::read_tree(caller, false).await?;
                     is_fresh = true;
                 }
                 // Other clients have written below a file.
-                Err(Stop::Remnants(path)) if emptied.as_ref() == Some(&path) => {
+                Err(PlanError::Remnants(path)) if emptied.as_ref() == Some(&path) => {
                     return Err(Error::new(Kind::NotDir, path.text(), update.view.keyspace.revision()));
                 }
-                Err(Stop::Remnants(path)) => {
+                Err(PlanError::Remnants(path)) => {
                     emptied = Some(path.clone());
                     let expired = Deletion::of(&Node { path, ..Node::root() }, Action::Expire);
                     deletion::remove_remnants(&self.root(), expired).await?;
                     is_fresh = true;
                 }
-                Ok(_) if order.lease == 0 && order.given.ttl.is_some() => {
-                    let ttl = order.given.ttl.and_then(|ttl| i64::try_from(ttl).ok()).unwrap_or(i64::MAX);
-                    let request = LeaseGrantRequest { id: 0, ttl: ttl.max(1) };
-                    order.lease = caller.lease_grant(request).await?.id;
+                Ok(_) if request.lease == 0 && request.given.ttl.is_some() => {
+                    let ttl = request.given.ttl.and_then(|ttl| i64::try_from(ttl).ok()).unwrap_or(i64::MAX);
+                    let grant = LeaseGrantRequest { id: 0, ttl: ttl.max(1) };
+                    request.lease = caller.lease_grant(grant).await?.id;
                 }
                 Ok(plan) => {
                     let response = match plan.deletion() {
@@ -112,7 +114,7 @@ impl Api {
                     };
                     if response.as_ref().is_err_and(|error| error.code() == Code::Unavailable) {
                         // The write may still be applied, and then needs its lease.
-                        order.lease = 0;
+                        request.lease = 0;
                     }
                     let response = response?;
                     if response.succeeded {
