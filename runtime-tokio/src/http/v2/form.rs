@@ -1,6 +1,6 @@
 //! The parameters of a request for keys, read as Go reads forms: those in the body count before those in the query.
 use super::error::{Error, Kind};
-use crate::read_to_end::ReadToEnd;
+use crate::{percent, read_to_end::ReadToEnd};
 use http::{HeaderMap, Method, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 
@@ -11,7 +11,7 @@ const FORM_BYTES_MAX: usize = 10 << 20;
 pub struct Parameters {
     pub recursive: bool,
     pub wait: bool,
-    /// 0 for the next change.
+    /// The first index to report; 0 waits for the next change.
     pub wait_index: u64,
     pub stream: bool,
     pub quorum: bool,
@@ -20,9 +20,9 @@ pub struct Parameters {
     pub ttl: Option<u64>,
     pub refresh: bool,
     pub prev_exist: Option<bool>,
-    /// Empty if not given.
+    /// The value that the node must have; empty if not given.
     pub prev_value: Vec<u8>,
-    /// 0 if not given.
+    /// The index that the node must have; 0 if not given.
     pub prev_index: u64,
     pub no_value_on_success: bool,
 }
@@ -69,32 +69,18 @@ fn add(pairs: &mut Pairs, form: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// `plus`: what a plus sign stands for.
+/// Decodes percent-escapes, and replaces each plus sign with `plus`.
 pub fn unescape(text: &[u8], plus: u8) -> Result<Vec<u8>, Error> {
-    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
-    let mut plain = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let [byte, behind @ ..] = rest {
-        rest = behind;
-        match byte {
-            b'+' => plain.push(plus),
-            b'%' => {
-                let (Some(high), Some(low)) = (digit(behind.first()), digit(behind.get(1))) else {
-                    let escape = [&b"%"[..], behind.get(..behind.len().min(2)).unwrap_or_default()].concat();
-                    let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(&escape));
-                    return Err(refused(Kind::InvalidForm, cause));
-                };
-                plain.push((high * 16 + low) as u8);
-                rest = behind.get(2..).unwrap_or_default();
-            }
-            byte => plain.push(*byte),
-        }
+    if let Some(escape) = percent::invalid_escape(text) {
+        let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(escape));
+        return Err(refused(Kind::InvalidForm, cause));
     }
-    Ok(plain)
+    let text: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { plus } else { *byte }).collect();
+    Ok(percent_encoding::percent_decode(&text).collect())
 }
 
 impl Parameters {
-    /// Errors come in etcd's order.
+    /// Checks the parameters in etcd's order, so that the same error is reported.
     fn of(pairs: &Pairs, method: &Method) -> Result<Parameters, Error> {
         let text = |name: &str| {
             pairs.iter().find(|(given, _)| given == name.as_bytes()).map(|(_, value)| value.as_slice())
