@@ -112,7 +112,6 @@ pub fn generate(root: &Path) -> Result<Files, Failure> {
     }
     files.insert("runtime-tokio/src/generated/mod.rs".into(), index.into_bytes());
     files.insert(crate::configuration::PAGE.into(), crate::configuration::page(root)?);
-    files.insert(crate::flag_tests::PAGE.into(), crate::flag_tests::page(root)?);
     Ok(files)
 }
 

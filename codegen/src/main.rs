@@ -1,8 +1,11 @@
 //! Generates Rust from `proto/proto/*.proto`; `cargo xtask codegen` calls it. A crate of its own, so that `cargo xtask`
 //! builds without the generators.
+//!
+//! This crate is internal to detcd, and its interface can change.
 #![forbid(unsafe_code)]
 
 mod configuration;
+#[cfg(test)]
 mod flag_tests;
 mod generate;
 #[cfg(test)]
@@ -13,6 +16,9 @@ mod tests;
 
 use std::path::Path;
 use std::process::ExitCode;
+
+/// An error for display.
+type Failure = Box<dyn std::error::Error>;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
