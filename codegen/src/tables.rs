@@ -17,19 +17,19 @@ pub const SOURCES: &[&str] = &[
     "walpb/record.proto",
 ];
 
-/// Protobuf package and the Rust module that holds it, here and in `runtime-tokio`'s services.
-pub const PACKAGES: &[(&str, &str)] = &[
-    ("authpb", "authpb"),
-    ("etcdserverpb", "etcdserverpb"),
-    ("grpc.health.v1", "healthpb"),
-    ("leasepb", "leasepb"),
-    ("membershippb", "membershippb"),
-    ("mvccpb", "mvccpb"),
-    ("raftpb", "raftpb"),
-    ("snappb", "snappb"),
-    ("v3electionpb", "v3electionpb"),
-    ("v3lockpb", "v3lockpb"),
-    ("walpb", "walpb"),
+/// Every protobuf package. Each becomes a file in `proto/src/generated`.
+pub const PACKAGES: &[&str] = &[
+    "authpb",
+    "etcdserverpb",
+    "grpc.health.v1",
+    "leasepb",
+    "membershippb",
+    "mvccpb",
+    "raftpb",
+    "snappb",
+    "v3electionpb",
+    "v3lockpb",
+    "walpb",
 ];
 
 /// Packages of the client API whose descriptors the server embeds.

@@ -66,7 +66,7 @@ fn every_proto_file_and_package_is_listed() {
     found.sort();
     assert_eq!(found, SOURCES);
     for file in descriptors().file {
-        assert!(PACKAGES.iter().any(|(package, _)| *package == file.package()), "{}", file.name());
+        assert!(PACKAGES.contains(&file.package()), "{}", file.name());
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// In the order of [`Step`].
+/// The names of the steps, in the order of [`Step`].
 const NAMES: [&str; 6] = ["received", "queued", "confirmed", "replicated", "applied", "read"];
 
 /// When each step ended. `None` for steps that the call did not have.
@@ -19,27 +19,27 @@ thread_local! {
     static CURRENT: Cell<Steps> = const { Cell::new(Steps([None; NAMES.len()])) };
 }
 
-/// A step of a call that has ended.
+/// A finished step of a call, with its times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct TimedStep {
     pub name: &'static str,
     pub begun: Instant,
     pub ended: Instant,
 }
 
-impl Part {
+impl TimedStep {
     pub fn took(&self) -> Duration {
         self.ended.saturating_duration_since(self.begun)
     }
 }
 
 impl Steps {
-    /// The parts of a call that began at this time. Each ends where the next one begins.
-    pub fn parts(&self, begun: Instant) -> impl Iterator<Item = Part> {
+    /// The finished steps of a call that began at this time. Each ends where the next one begins.
+    pub fn timed(&self, begun: Instant) -> impl Iterator<Item = TimedStep> {
         let mut last = begun;
         NAMES.iter().zip(self.0).filter_map(move |(name, ended)| {
             let ended = ended?.max(last);
-            Some(Part { name, begun: std::mem::replace(&mut last, ended), ended })
+            Some(TimedStep { name, begun: std::mem::replace(&mut last, ended), ended })
         })
     }
 }
@@ -48,8 +48,8 @@ impl Steps {
 pub fn note(ended: impl Iterator<Item = (Step, Instant)>) {
     let mut steps = CURRENT.get();
     for (step, at) in ended {
-        if let Some(place) = steps.0.get_mut(step as usize) {
-            *place = Some(at);
+        if let Some(slot) = steps.0.get_mut(step as usize) {
+            *slot = Some(at);
         }
     }
     CURRENT.set(steps);
@@ -90,8 +90,8 @@ mod tests {
         assert!(calls.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
         for (call, first) in calls.iter_mut().zip([1, 2]) {
             let Poll::Ready(((), steps)) = call.as_mut().poll(&mut context) else { panic!("it is ready") };
-            let parts: Vec<_> = steps.parts(begun).map(|part| (part.name, part.took().as_millis())).collect();
-            assert_eq!(parts, [("queued", first), ("read", 5)]);
+            let timed: Vec<_> = steps.timed(begun).map(|step| (step.name, step.took().as_millis())).collect();
+            assert_eq!(timed, [("queued", first), ("read", 5)]);
         }
         assert_eq!(CURRENT.get(), Steps::default());
     }

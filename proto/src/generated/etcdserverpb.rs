@@ -334,7 +334,7 @@ pub struct Compare {
     /// key (must not be empty)
     #[prost(bytes = "bytes", tag = "3")]
     pub key: ::prost::bytes::Bytes,
-    /// makes the guard apply to every key of \[key, range_end); since 3.3
+    /// makes the guard apply to every key of [key, range_end); since 3.3
     #[prost(bytes = "bytes", tag = "64")]
     pub range_end: ::prost::bytes::Bytes,
     #[prost(oneof = "compare::TargetUnion", tags = "4, 5, 6, 7, 8")]

@@ -28,7 +28,7 @@ pub fn check<'a>(
     std::str::from_utf8(version.as_bytes()).map(Some).map_err(|_| ClientError::InvalidClientAPIVersion)
 }
 
-/// The client admitted for an error when this member has no leader (`clientv3.WithRequireLeader`).
+/// Whether the client asks for an error when this member has no leader (`clientv3.WithRequireLeader`).
 pub fn wants_leader(headers: &HeaderMap) -> bool {
     headers.get(HAS_LEADER).is_some_and(|value| value == "true")
 }
@@ -40,8 +40,8 @@ pub struct CommonName(pub Arc<str>);
 /// Maximum length of a token, more than any member issues. A stream holds its token until it ends.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// A token that is not text counts as an unknown one, and so does a long one. A JSON gateway in front of this member shows
-/// its own certificate, so the name in it is not the user's.
+/// The credentials of a call. A token that is not text counts as an unknown one, and so does a long one.
+/// A JSON gateway in front of this member shows its own certificate, so the name in it is not the user's.
 pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
     let token = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
     let text = |token: &HeaderValue| {

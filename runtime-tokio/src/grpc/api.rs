@@ -11,7 +11,12 @@ pub fn methods() -> impl Iterator<Item = MethodDescriptor> {
     POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>())
 }
 
-/// `service` includes the package.
+/// The path of a call, such as `/etcdserverpb.KV/Put`.
+pub fn path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// Looks up a method. `service` includes the package.
 pub fn method(service: &str, method: &str) -> Option<MethodDescriptor> {
     POOL.get_service_by_name(service)?.methods().find(|found| found.name() == method)
 }

@@ -1,73 +1,42 @@
-//! The Election service.
+//! The calls of the Election service that wait.
 use super::{
     Api, status,
-    stream::{BUFFERED_MAX, ReplySender, ReplyStream, reply_stream},
+    stream::{BUFFERED_MAX, ReplySender, ReplyStream, stream_from},
 };
-use crate::{Tokio, generated::v3electionpb::election_server::Election};
+use crate::Tokio;
 use detcd_driver::Observation;
-use detcd_proto::v3electionpb::{
-    CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
-    ResignRequest, ResignResponse,
-};
-use tonic::{Request, Response, Status};
+use detcd_proto::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse};
+use tonic::{Request, Status};
 
-#[tonic::async_trait]
-impl Election for Api {
-    async fn campaign(
-        &self,
-        request: Request<CampaignRequest>,
-    ) -> Result<Response<CampaignResponse>, Status> {
-        let (node, interrupted) = (self.node_for(&request), self.interrupted_write(&request));
-        tokio::select! {
-            elected = node.campaign(request.into_inner()) => elected.map(Response::new).map_err(status),
-            why = interrupted => Err(why),
-        }
-    }
-
-    async fn proclaim(
-        &self,
-        request: Request<ProclaimRequest>,
-    ) -> Result<Response<ProclaimResponse>, Status> {
-        self.node_for(&request).proclaim(request.into_inner()).await.map(Response::new).map_err(status)
-    }
-
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        self.node_for(&request).leader(request.into_inner()).await.map(Response::new).map_err(status)
-    }
-
-    type ObserveStream = ReplyStream<LeaderResponse>;
-
-    async fn observe(
-        &self,
-        request: Request<LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
-        let interrupted = self.interrupted(&request);
-        let observation = self.node_for(&request).observe(request.into_inner()).map_err(status)?;
-        let (sender, leaders) = reply_stream(BUFFERED_MAX);
-        tokio::spawn(async move {
-            let why = tokio::select! {
-                why = tell(observation, &sender) => why,
-                why = interrupted => Some(why),
-                () = sender.closed() => None,
-            };
-            if let Some(why) = why {
-                // The send fails if the client has disconnected.
-                sender.send(Err(why)).await.ok();
-            }
-        });
-        Ok(Response::new(leaders))
-    }
-
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        self.node_for(&request).resign(request.into_inner()).await.map(Response::new).map_err(status)
+pub async fn campaign(api: &Api, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
+    let (node, interrupted) = (api.node_for(&request), api.interrupted_write(&request));
+    tokio::select! {
+        elected = node.campaign(request.into_inner()) => elected.map_err(status),
+        why = interrupted => Err(why),
     }
 }
 
+pub async fn observe(
+    api: &Api,
+    request: Request<LeaderRequest>,
+) -> Result<ReplyStream<LeaderResponse>, Status> {
+    let interrupted = api.interrupted(&request);
+    let observation = api.node_for(&request).observe(request.into_inner()).map_err(status)?;
+    Ok(stream_from(BUFFERED_MAX, |sender| send_leaders(observation, sender), interrupted))
+}
+
 /// Sends every new leader until the client disconnects; returns the error that ends the stream.
-async fn tell(mut observation: Observation<Tokio>, leaders: &ReplySender<LeaderResponse>) -> Option<Status> {
+async fn send_leaders(
+    mut observation: Observation<Tokio>,
+    sender: ReplySender<LeaderResponse>,
+) -> Option<Status> {
     loop {
-        match observation.next().await {
-            Ok(leader) => leaders.send(Ok(leader)).await.ok()?,
+        let next = tokio::select! {
+            next = observation.next() => next,
+            () = sender.closed() => return None,
+        };
+        match next {
+            Ok(leader) => sender.send(Ok(leader)).await.ok()?,
             Err(error) => return Some(status(error)),
         }
     }

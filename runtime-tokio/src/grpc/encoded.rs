@@ -1,62 +1,44 @@
 //! Responses that a handler has encoded itself. tonic's codec would copy each message into a buffer of its own.
-//!
-//! Such a response travels in the extensions of an empty one, past tonic's codec.
+use super::frames::{HEAD, set_head};
 use bytes::Bytes;
 use detcd_core::query::EncodedRange;
 use detcd_proto::{Message as _, etcdserverpb::RangeResponse};
-use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use hyper::body::Frame;
 use std::{
     convert::Infallible,
     pin::Pin,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::LazyLock,
     task::{Context, Poll},
     vec,
 };
-use tonic::{Request, Response, Status, body::Body, metadata::GRPC_CONTENT_TYPE};
+use tonic::{Status, body::Body, metadata::GRPC_CONTENT_TYPE};
 
-pub use super::frames::{HEAD, set_head};
-
-/// The body that replaces that of the response.
-#[derive(Clone)]
-struct Encoded(Arc<Mutex<Option<Body>>>);
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// Whether the client takes uncompressed responses, which can be encoded without tonic.
-pub fn is_plain<T>(request: &Request<T>) -> bool {
-    !request.metadata().contains_key("grpc-encoding")
+pub fn is_plain(request: &HeaderMap) -> bool {
+    !request.contains_key(ENCODING)
 }
 
-/// `empty`: anything that tonic can encode.
-pub fn response<T>(empty: T, body: Body) -> Response<T> {
-    let mut response = Response::new(empty);
-    response.extensions_mut().insert(Encoded(Arc::new(Mutex::new(Some(body)))));
-    response
-}
-
-/// Replaces the body of a response that has an encoded one.
-pub fn unpack(mut response: http::Response<Body>) -> http::Response<Body> {
-    if let Some(Encoded(body)) = response.extensions_mut().remove()
-        && let Some(body) = body.lock().unwrap_or_else(PoisonError::into_inner).take()
-    {
-        *response.body_mut() = body;
-    }
-    response
-}
-
-/// The headers of a successful response. A copy takes less time than a new map, which hashes each name.
-pub fn head() -> HeaderMap {
+/// A successful response. `body` has the messages with their headers, then the trailers.
+pub fn response(body: Body) -> Response<Body> {
+    // A copy takes less time than a new map, which hashes each name.
     static HEADERS: LazyLock<HeaderMap> =
         LazyLock::new(|| HeaderMap::from_iter([(CONTENT_TYPE, GRPC_CONTENT_TYPE)]));
-    HEADERS.clone()
+    let mut response = Response::new(body);
+    *response.headers_mut() = HEADERS.clone();
+    response
 }
 
-/// The end of a successful response.
+/// The trailers of a successful response.
 pub fn ok() -> HeaderMap {
     static OK: LazyLock<HeaderMap> =
         LazyLock::new(|| HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]));
     OK.clone()
 }
 
+/// The body of a response to a range whose key-value pairs are already encoded.
 pub fn range(mut answer: EncodedRange) -> Result<Body, Status> {
     let header = RangeResponse { header: answer.header.take(), ..RangeResponse::default() };
     let mut chunks = answer.into_chunks();

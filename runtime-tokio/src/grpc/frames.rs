@@ -59,7 +59,7 @@ where
             }
             keep_first(&mut whole, &data);
         }
-        // Most requests have one part, and to ask for another takes several locks.
+        // Most requests arrive in one part, and polling for another takes several locks.
         if body.is_end_stream() {
             break;
         }
@@ -84,6 +84,14 @@ pub fn keep_first(kept: &mut Vec<u8>, part: &[u8]) {
 pub fn message(frame: &Bytes) -> Option<Bytes> {
     let (&[flag, ref length @ ..], message) = frame.split_first_chunk::<HEAD>()?;
     (flag == 0 && u32::from_be_bytes(*length) as usize == message.len()).then(|| frame.slice(HEAD..))
+}
+
+/// The content of field 1, if a message begins with it and it has a length. The rest of the message may be missing.
+pub fn first_field(message: &[u8]) -> Option<&[u8]> {
+    const TAG: u8 = (1 << 3) | 2;
+    let mut rest = message.strip_prefix(&[TAG])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    rest.get(..length)
 }
 
 /// Follows gRPC's framing: a flag byte, four bytes of length, the message.
@@ -112,8 +120,8 @@ impl FrameScanner {
                 }
                 _ => {
                     let Some((byte, after)) = bytes.split_first() else { break };
-                    let place = self.head.get_mut(self.head_len).expect("five bytes are counted below");
-                    *place = *byte;
+                    let slot = self.head.get_mut(self.head_len).expect("five bytes are counted below");
+                    *slot = *byte;
                     self.head_len += 1;
                     bytes = after;
                     if self.head_len < HEAD {

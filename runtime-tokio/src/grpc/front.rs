@@ -1,6 +1,12 @@
-//! gRPC for a process without a member, such as a proxy: the same checks, limits, deadlines and metrics, with handlers of
-//! its own.
-use super::{deadline, frames::FrameScanner, head, limit::LimitedBody, measure::Calls};
+//! Serves a call with tonic's codec and compression: [`unary`], [`server_streaming`] and [`streaming`]. [`Front`] gives a
+//! process without a member, such as a proxy, the checks, limits, deadlines and metrics of a member.
+use super::{
+    deadline,
+    frames::FrameScanner,
+    head,
+    limit::{self, LimitedBody},
+    measure::Calls,
+};
 use crate::codec::Codec;
 use bytes::Bytes;
 use http::{HeaderMap, Response};
@@ -71,6 +77,20 @@ impl Front {
 #[derive(Clone, Copy)]
 struct BytesMax(usize);
 
+/// A request, and the maximum size of its messages after decompression.
+pub struct BoundedRequest {
+    pub(super) request: http::Request<Body>,
+    pub(super) bytes_max: usize,
+}
+
+/// For a request that has passed [`Front::serve`].
+impl From<http::Request<Body>> for BoundedRequest {
+    fn from(request: http::Request<Body>) -> BoundedRequest {
+        let BytesMax(bytes_max) = *request.extensions().get().expect("`Front::serve` adds it");
+        BoundedRequest { request, bytes_max }
+    }
+}
+
 /// An asynchronous function as tonic calls it.
 struct Handler<F>(F);
 
@@ -92,15 +112,14 @@ where
     }
 }
 
-/// Compresses only for clients that compress.
-fn server<Q, A>(request: &http::Request<Body>) -> Grpc<Codec<A, Q>>
+/// Compresses only for clients that compress: many accept gzip without wanting its cost.
+fn server<Q, A>(BoundedRequest { request, bytes_max }: &BoundedRequest) -> Grpc<Codec<A, Q>>
 where
     Q: Message + Default + Send + 'static,
     A: Message + Send + 'static,
 {
-    let BytesMax(max) = *request.extensions().get::<BytesMax>().expect("`Front::serve` adds it");
     let server = Grpc::new(Codec::default())
-        .max_decoding_message_size(max)
+        .max_decoding_message_size(*bytes_max)
         .accept_compressed(CompressionEncoding::Gzip);
     match request.headers().get("grpc-encoding") {
         Some(encoding) if encoding == "gzip" => server.send_compressed(CompressionEncoding::Gzip),
@@ -110,7 +129,7 @@ where
 
 /// Serves a call with one request and one response.
 pub async fn unary<Q, A, F>(
-    request: http::Request<Body>,
+    request: impl Into<BoundedRequest>,
     handler: impl FnMut(Request<Q>) -> F,
 ) -> Response<Body>
 where
@@ -118,12 +137,13 @@ where
     A: Message + Send + Sync + 'static,
     F: Future<Output = Result<tonic::Response<A>, Status>>,
 {
-    server::<Q, A>(&request).unary(Handler(handler), request).await
+    let bounded = request.into();
+    server::<Q, A>(&bounded).unary(Handler(handler), bounded.request).await
 }
 
 /// Serves a call with one request and a stream of responses.
 pub async fn server_streaming<Q, A, S, F>(
-    request: http::Request<Body>,
+    request: impl Into<BoundedRequest>,
     handler: impl FnMut(Request<Q>) -> F,
 ) -> Response<Body>
 where
@@ -132,12 +152,13 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<tonic::Response<S>, Status>>,
 {
-    server::<Q, A>(&request).server_streaming(Handler(handler), request).await
+    let bounded = request.into();
+    server::<Q, A>(&bounded).server_streaming(Handler(handler), bounded.request).await
 }
 
 /// Serves a call with streams in both directions.
 pub async fn streaming<Q, A, S, F>(
-    request: http::Request<Body>,
+    request: impl Into<BoundedRequest>,
     handler: impl FnMut(Request<Streaming<Q>>) -> F + Send,
 ) -> Response<Body>
 where
@@ -146,7 +167,8 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<tonic::Response<S>, Status>>,
 {
-    server::<Q, A>(&request).streaming(Handler(handler), request).await
+    let bounded = request.into();
+    server::<Q, A>(&bounded).streaming(Handler(handler), bounded.request).await
 }
 
 /// The response of another server, passed on unread. An error on the way becomes the call's status, and so does a message
@@ -184,10 +206,7 @@ impl hyper::body::Body for Relayed {
             Some(Ok(frame)) => {
                 let length = frame.data_ref().and_then(|data| this.scan.longer_than(this.bytes_max, data));
                 let Some(length) = length else { return Poll::Ready(Some(Ok(frame))) };
-                let max = this.bytes_max;
-                Status::resource_exhausted(format!(
-                    "grpc: received message larger than max ({length} vs. {max})"
-                ))
+                limit::too_large(length, this.bytes_max)
             }
         };
         this.is_over = true;

@@ -9,6 +9,10 @@ use std::{
 };
 use tonic::Status;
 
+pub fn too_large(length: usize, max: usize) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({length} vs. {max})"))
+}
+
 /// A request body that fails at the first message longer than `max`.
 pub struct LimitedBody<B> {
     body: B,
@@ -43,9 +47,7 @@ where
         let frame = frame.map_err(Into::into)?;
         if let Some(data) = frame.data_ref() {
             if let Some(length) = this.scan.longer_than(this.max, data) {
-                let max = this.max;
-                let text = format!("grpc: received message larger than max ({length} vs. {max})");
-                return Poll::Ready(Some(Err(Box::new(Status::resource_exhausted(text)))));
+                return Poll::Ready(Some(Err(Box::new(too_large(length, this.max)))));
             }
             let (messages, bytes) = this.scan.counted(data);
             if let Some(call) = &this.call {

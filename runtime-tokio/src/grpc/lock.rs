@@ -1,20 +1,12 @@
-//! The Lock service.
+//! The call of the Lock service that waits.
 use super::{Api, status};
-use crate::generated::v3lockpb::lock_server::Lock;
-use detcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use tonic::{Request, Response, Status};
+use detcd_proto::v3lockpb::{LockRequest, LockResponse};
+use tonic::{Request, Status};
 
-#[tonic::async_trait]
-impl Lock for Api {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        let (node, interrupted) = (self.node_for(&request), self.interrupted_write(&request));
-        tokio::select! {
-            locked = node.lock(request.into_inner()) => locked.map(Response::new).map_err(status),
-            why = interrupted => Err(why),
-        }
-    }
-
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
-        self.node_for(&request).unlock(request.into_inner()).await.map(Response::new).map_err(status)
+pub async fn lock(api: &Api, request: Request<LockRequest>) -> Result<LockResponse, Status> {
+    let (node, interrupted) = (api.node_for(&request), api.interrupted_write(&request));
+    tokio::select! {
+        locked = node.lock(request.into_inner()) => locked.map_err(status),
+        why = interrupted => Err(why),
     }
 }

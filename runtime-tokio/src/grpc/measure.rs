@@ -5,7 +5,7 @@ use super::{
     slow::{self, LoggedCall},
 };
 use crate::{
-    observe::{End, Observed},
+    observe::{CallOutcome, Observed},
     steps::Steps,
 };
 use bytes::Bytes;
@@ -67,7 +67,7 @@ struct Families {
     handled: IntCounterVec,
     received: IntCounterVec,
     sent: IntCounterVec,
-    /// Only with `--metrics=extensive`.
+    /// The latency histogram, only with `--metrics=extensive`.
     seconds: Option<HistogramVec>,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
@@ -86,12 +86,12 @@ struct Method {
 /// The counters of one method, looked up once.
 struct Counters {
     started: IntCounter,
-    /// By number of the code.
+    /// Finished calls, by the number of their status code.
     handled: Vec<IntCounter>,
     received: IntCounter,
     sent: IntCounter,
     seconds: Option<Histogram>,
-    /// Admitted calls of the API version that called first: most clients have the same.
+    /// The API version of the first call, and its counter of admitted calls. Most clients send the same version.
     usual: OnceLock<(Box<str>, IntCounter)>,
 }
 
@@ -114,7 +114,7 @@ impl Calls {
             if !LAZY_PACKAGES.contains(&service.package_name()) {
                 method.counters(&families);
             }
-            methods.insert(format!("/{}/{}", service.full_name(), described.name()), Arc::new(method));
+            methods.insert(api::path(&described), Arc::new(method));
         }
         Calls { families, methods }
     }
@@ -140,7 +140,7 @@ impl Calls {
         }
     }
 
-    /// `service` includes the package.
+    /// Whether the API has this service. The name includes the package.
     pub fn has_service(&self, service: &str) -> bool {
         self.methods.values().any(|method| method.described.parent_service().full_name() == service)
     }
@@ -261,7 +261,7 @@ struct CallState {
     method: Arc<Method>,
     at: Instant,
     ended: OnceLock<()>,
-    /// The first bytes, for the log.
+    /// The first bytes of the request, for the log.
     request: OnceLock<Bytes>,
     sent_bytes: AtomicU64,
     logged: OnceLock<LoggedCall>,
@@ -269,7 +269,7 @@ struct CallState {
 }
 
 impl CallState {
-    /// `message`: the error's text.
+    /// Counts, logs and reports the end of the call, once. `message`: the error's text.
     fn end(&self, code: Code, message: &str) {
         if self.ended.set(()).is_err() {
             return;
@@ -282,13 +282,12 @@ impl CallState {
             seconds.observe(self.at.elapsed().as_secs_f64());
         }
         if let Some(logged) = self.logged.get() {
-            let [method, service, _] = &self.method.labels;
             let request = self.request.get().map(|request| &request[..]).unwrap_or_default();
             let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
-            logged.log(&format!("/{service}/{method}"), request, self.method.logged.as_ref(), sent_bytes);
+            logged.log(&api::path(&self.method.described), request, self.method.logged.as_ref(), sent_bytes);
         }
         if let Some(observed) = &self.observed {
-            observed.end(&End {
+            observed.end(&CallOutcome {
                 method: &self.method.described,
                 begun: self.at,
                 sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
@@ -314,12 +313,12 @@ impl Drop for CallState {
 }
 
 impl Call {
-    /// Either direction can carry more than one message.
+    /// Whether either direction can carry more than one message.
     pub fn is_stream(&self) -> bool {
         self.0.method.is_stream
     }
 
-    /// A unary call of the KV service.
+    /// Whether this is a unary call of the KV service.
     pub fn is_of_kv(&self) -> bool {
         self.0.method.logged.is_some()
     }
@@ -337,7 +336,7 @@ impl Call {
         }
     }
 
-    /// `data`: the next part of the request.
+    /// Counts `data`, the next part of the request.
     pub fn received(&self, messages: u64, bytes: u64, data: &Bytes) {
         if let Some(observed) = &self.0.observed {
             observed.received(bytes, data, !self.0.method.described.is_client_streaming());
@@ -350,13 +349,13 @@ impl Call {
     }
 
     /// Reports one message of a client that can send several.
-    pub fn asked(&self, message: &[u8]) {
+    pub fn log_request(&self, message: &[u8]) {
         if let Some(observed) = &self.0.observed {
-            observed.asked(&self.0.method.described, message);
+            observed.log_request(&self.0.method.described, message);
         }
     }
 
-    /// The handler is done. Its duration decides whether the log shows the call.
+    /// Notes that the handler is done. Its duration decides whether the log shows the call.
     pub fn handled(&self, remote: Option<SocketAddr>, slow_after: Duration, steps: Steps) {
         let now = Instant::now();
         if let Some(observed) = &self.0.observed {
@@ -377,9 +376,7 @@ impl Call {
 
     /// The successful response of a unary call. `frame`: its message with the header of five bytes.
     pub fn reply(self, frame: Bytes) -> Response<Body> {
-        let mut response = Response::new(Body::new(Reply { call: self, frame: Some(frame) }));
-        *response.headers_mut() = encoded::head();
-        response
+        encoded::response(Body::new(Reply { call: self, frame: Some(frame) }))
     }
 
     /// Counts the response until its end.

@@ -1,11 +1,10 @@
-//! gRPC on the client port: tonic's generated services call the driver's request handlers, about ten lines per RPC.
+//! gRPC on the client port. [`Services`] checks each call as etcd does, and `table` names its handler.
 //!
-//! [`Services`] checks each call as etcd does and dispatches it by path. A router such as axum's would add work to every
-//! request.
+//! A router such as axum's would add work to every request.
 mod admission;
+mod admitted;
 pub mod api;
-mod auth;
-mod cluster;
+pub mod clients;
 pub mod deadline;
 mod election;
 mod encoded;
@@ -21,52 +20,40 @@ mod maintenance;
 pub mod measure;
 mod slow;
 mod stream;
+mod table;
 mod watch;
 
 pub use admission::CommonName;
 
 use crate::{
     Tokio,
-    generated::{
-        etcdserverpb::{
-            auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
-            lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
-        },
-        healthpb::health_server::HealthServer,
-        v3electionpb::election_server::ElectionServer,
-        v3lockpb::lock_server::LockServer,
-    },
     observe::{Observers, audit::AuditLog},
     steps::{self, Steps},
     stop::Stopping,
 };
+use admitted::{Admitted, Answer, RequestBody};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_driver::Node;
-use http::{Extensions, HeaderMap, HeaderName, Request, Response};
-use http_body_util::Full;
+use http::{Request, Response};
 use limit::LimitedBody;
 use measure::{Call, Calls};
-use std::{convert::Infallible, future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
-use tonic::{
-    Code, Status,
-    body::Body,
-    codec::CompressionEncoding,
-    codegen::{BoxFuture, Service as _},
-};
+use tonic::{Code, Status, body::Body};
 
 /// A request may exceed `--max-request-bytes` by this much on the wire, as in etcd.
 pub(crate) const OVERHEAD_BYTES: usize = 512 * 1024;
 
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-
-/// etcd's default.
+/// etcd's default of `--warning-unary-request-duration`.
 const SLOW_AFTER: Duration = Duration::from_millis(300);
 
+/// The state that all handlers share.
 pub struct Api {
     node: Node<Tokio>,
     stopping: Stopping,
+    /// Maximum size of a request in bytes, on the wire and after decompression.
+    request_bytes_max: usize,
 }
 
 impl Api {
@@ -80,7 +67,6 @@ impl Api {
 #[derive(Clone)]
 pub struct Services {
     api: Arc<Api>,
-    request_bytes_max: usize,
     calls: Arc<Calls>,
     /// The log shows unary calls that take longer.
     slow_after: Duration,
@@ -92,8 +78,7 @@ impl Services {
     pub fn new(node: Node<Tokio>, stopping: Stopping, extensive: bool) -> Services {
         let request_bytes_max = node.config().max_request_bytes.saturating_add(OVERHEAD_BYTES);
         Services {
-            api: Arc::new(Api { node, stopping }),
-            request_bytes_max,
+            api: Arc::new(Api { node, stopping, request_bytes_max }),
             calls: Arc::new(Calls::new(extensive)),
             slow_after: SLOW_AFTER,
             observers: None,
@@ -115,7 +100,7 @@ impl Services {
         self.observers.as_ref().is_some_and(|observers| observers.tracer.is_some())
     }
 
-    /// For requests that are no calls.
+    /// The audit log, for HTTP requests that are not gRPC calls.
     pub fn audit_log(&self) -> Option<&AuditLog> {
         self.observers.as_ref()?.audit.as_ref()
     }
@@ -130,7 +115,7 @@ impl Services {
 
     /// Maximum size of a request on the wire, in bytes.
     pub fn request_bytes_max(&self) -> usize {
-        self.request_bytes_max
+        self.api.request_bytes_max
     }
 
     /// Serves a call from the network, within the client's deadline. `remote`: the client's address.
@@ -157,7 +142,8 @@ impl Services {
     {
         let observed = self.observers.as_ref().and_then(|observers| {
             let (headers, extensions) = (request.headers(), request.extensions());
-            observers.begin(self.node_for(headers, extensions), remote, headers, extensions)
+            let node = self.api.node.asked_by(admission::caller(headers, extensions.get()));
+            observers.begin(node, remote, headers, extensions)
         });
         let is_observed = observed.is_some();
         let Some(call) = self.calls.begin(request.uri().path(), observed) else {
@@ -171,7 +157,7 @@ impl Services {
             return call.watch(status(error).into_http());
         }
         let (answer, steps) = {
-            // Pinned here, because an argument of an async function takes its place in the future twice.
+            // Pinned here, because the future of an async function holds its arguments twice.
             let answer = pin!(self.answer(&call, request));
             let answer = pin!(deadline::limit(deadline, answer));
             steps::follow(answer).await
@@ -197,56 +183,17 @@ impl Services {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (head, body) = request.into_parts();
-        let mut body = LimitedBody::new(body, self.request_bytes_max, Some(call.clone()));
-        let may_be_common = call.is_of_kv() && !head.headers.contains_key(ENCODING);
+        let mut body = LimitedBody::new(body, self.api.request_bytes_max, Some(call.clone()));
+        let is_collected = call.is_of_kv() && encoded::is_plain(&head.headers);
         async move {
-            if !may_be_common {
-                return Ok(Answer::Response(self.serve(Request::from_parts(head, Body::new(body))).await));
-            }
-            let frame = frames::collect(&mut body).await?;
-            let Some(common) = kv::Common::decode(head.uri.path(), &frame) else {
-                let request = Request::from_parts(head, Body::new(Full::new(frame)));
-                return Ok(Answer::Response(self.serve(request).await));
+            let body = if is_collected {
+                let frame = frames::collect(&mut body).await?;
+                drop(body);
+                RequestBody::Collected(frame)
+            } else {
+                RequestBody::Unread(Body::new(body))
             };
-            let node = self.node_for(&head.headers, &head.extensions);
-            drop((head, frame, body));
-            common.answer(&node).await.map(Answer::Message)
-        }
-    }
-
-    async fn serve(&self, request: Request<Body>) -> Response<Body> {
-        let Ok(response) = self.by_tonic(request).await;
-        encoded::unpack(response)
-    }
-
-    /// Leaves a call to tonic. All callers have the same type of body, because the code behind this is most of the crate's.
-    fn by_tonic(&self, request: Request<Body>) -> BoxFuture<Response<Body>, Infallible> {
-        // Compress only for clients that compress: many accept gzip without wanting its cost.
-        let is_compressed = request.headers().get(ENCODING).is_some_and(|encoding| encoding == "gzip");
-        macro_rules! serve {
-            ($server:ident) => {{
-                let mut server = $server::from_arc(self.api.clone())
-                    .max_decoding_message_size(self.request_bytes_max)
-                    .accept_compressed(CompressionEncoding::Gzip);
-                if is_compressed {
-                    server = server.send_compressed(CompressionEncoding::Gzip);
-                }
-                server.call(request)
-            }};
-        }
-        let path = request.uri().path();
-        let service = path.rsplit_once('/').map_or(path, |(service, _)| service);
-        match service {
-            "/etcdserverpb.KV" => serve!(KvServer),
-            "/etcdserverpb.Watch" => serve!(WatchServer),
-            "/etcdserverpb.Lease" => serve!(LeaseServer),
-            "/etcdserverpb.Cluster" => serve!(ClusterServer),
-            "/etcdserverpb.Maintenance" => serve!(MaintenanceServer),
-            "/etcdserverpb.Auth" => serve!(AuthServer),
-            "/v3lockpb.Lock" => serve!(LockServer),
-            "/v3electionpb.Election" => serve!(ElectionServer),
-            "/grpc.health.v1.Health" => serve!(HealthServer),
-            _ => Box::pin(ready(Ok(self.unknown(path).into_http()))),
+            table::serve(Admitted { api: &self.api, head, body }).await
         }
     }
 
@@ -261,11 +208,6 @@ impl Services {
         })
     }
 
-    /// The member, acting for the user of this request.
-    fn node_for(&self, headers: &HeaderMap, extensions: &Extensions) -> Node<Tokio> {
-        self.api.node.asked_by(admission::caller(headers, extensions.get::<CommonName>()))
-    }
-
     /// Runs etcd's checks in etcd's order: a call counts for its client's version once it passes the first two.
     fn admit<B>(&self, call: &Call, request: &Request<B>) -> Result<(), ClientError> {
         let headers = request.headers();
@@ -276,12 +218,6 @@ impl Services {
         }
         Ok(())
     }
-}
-
-enum Answer {
-    /// The only message of a successful call, with its header.
-    Message(Bytes),
-    Response(Response<Body>),
 }
 
 pub fn status(error: ClientError) -> Status {

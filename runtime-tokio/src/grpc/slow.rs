@@ -1,5 +1,5 @@
 //! Logs slow unary calls, as etcd does; with log level debug, all of them.
-use super::frames::HEAD;
+use super::frames::{HEAD, first_field};
 use crate::{clock, steps::Steps};
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The beginning of a request that is kept for the log, in bytes.
+/// Maximum number of bytes of a request that are kept for the log.
 const KEPT_MAX: usize = 1024;
 
 /// A call that the log shows when its response has ended.
@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 1024;
 pub struct LoggedCall {
     remote: Option<SocketAddr>,
     begun: Instant,
-    /// The handler was done.
+    /// The time at which the handler was done.
     served: Instant,
     steps: Steps,
     is_slow: bool,
@@ -35,14 +35,14 @@ impl LoggedCall {
         (is_slow || tracing::enabled!(tracing::Level::DEBUG)).then_some(logged)
     }
 
-    /// `request`: what [`beginning`] has kept; `input`: its type, if the log may show it.
+    /// Writes the line. `request`: the result of [`beginning`]; `input`: its type, if the log may show it.
     pub fn log(&self, path: &str, request: &[u8], input: Option<&MessageDescriptor>, sent_bytes: u64) {
         let since_begun = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let start = clock::rfc3339(clock::wall_nanos().saturating_sub(since_begun), 6);
-        // In the form of etcd's traces.
+        // Steps are written as in etcd's traces.
         let step = |name: &str, took: Duration| format!("'{name}' (duration: {took:?})");
         let mut steps: Vec<_> =
-            self.steps.parts(self.begun).map(|part| step(part.name, part.took())).collect();
+            self.steps.timed(self.begun).map(|timed| step(timed.name, timed.took())).collect();
         steps.push(step("encoded", self.served.elapsed()));
         let remote = self.remote.map_or_else(|| "No remote client info.".to_string(), |at| at.to_string());
         let length = request.get(1..HEAD).and_then(|length| length.try_into().ok()).map(u32::from_be_bytes);
@@ -79,16 +79,11 @@ fn content(request: &[u8], input: &MessageDescriptor) -> String {
             redact(&mut message);
             message.to_text_format()
         }
-        Err(_) => key(message).map_or_else(String::new, |key| format!("key:\"{}\"", key.escape_ascii())),
+        // The request was cut. Its first field is the key, except in a transaction.
+        Err(_) => {
+            first_field(message).map_or_else(String::new, |key| format!("key:\"{}\"", key.escape_ascii()))
+        }
     }
-}
-
-/// The key of a request that was not kept completely: the first field of every request with large values but a transaction.
-fn key(message: &[u8]) -> Option<&[u8]> {
-    const FIRST_FIELD: u8 = (1 << 3) | 2;
-    let mut rest = message.strip_prefix(&[FIRST_FIELD])?;
-    let length = prost::decode_length_delimiter(&mut rest).ok()?;
-    rest.get(..length)
 }
 
 fn redact(message: &mut DynamicMessage) {

@@ -11,7 +11,7 @@ use std::{
 use tokio::{sync::mpsc, time::sleep};
 use tonic::{Request, Status, codegen::tokio_stream::Stream};
 
-/// Small answers buffered per stream.
+/// Maximum number of small responses that are buffered per stream.
 pub const BUFFERED_MAX: usize = 16;
 /// Consecutive checks without a leader that end a stream which requires one.
 const LEADERLESS_MAX: u32 = 3;
@@ -26,29 +26,41 @@ pub fn reply_stream<T>(ahead_max: usize) -> (ReplySender<T>, ReplyStream<T>) {
     (sender, ReplyStream(receiver))
 }
 
-/// Streams the results of `next` until it returns `None`, or ends with the error of `interrupted`. At most `ahead_max` results
-/// are made ahead of the client.
+/// Streams what `feed` sends from a task of its own, at most `ahead_max` responses ahead of the client. The stream ends with
+/// the error of `feed` or of `interrupted`.
+pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send + 'static>(
+    ahead_max: usize,
+    feed: impl FnOnce(ReplySender<T>) -> F,
+    interrupted: impl Future<Output = Status> + Send + 'static,
+) -> ReplyStream<T> {
+    let (sender, answers) = reply_stream(ahead_max);
+    let feed = feed(sender.clone());
+    tokio::spawn(async move {
+        let why = tokio::select! {
+            why = feed => why,
+            why = interrupted => Some(why),
+        };
+        if let Some(why) = why {
+            // The send fails if the client has disconnected.
+            sender.send(Err(why)).await.ok();
+        }
+    });
+    answers
+}
+
+/// Like [`stream_from`], with the results of `next` until it returns `None`.
 pub fn stream_chunks<T: Send + 'static>(
     ahead_max: usize,
     mut next: impl FnMut() -> Option<T> + Send + 'static,
     interrupted: impl Future<Output = Status> + Send + 'static,
 ) -> ReplyStream<T> {
-    let (sender, answers) = reply_stream(ahead_max);
-    tokio::spawn(async move {
-        let feed = async {
-            while let Some(piece) = next() {
-                // The send fails if the client has disconnected.
-                if sender.send(Ok(piece)).await.is_err() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            () = feed => {}
-            why = interrupted => { sender.send(Err(why)).await.ok(); }
+    let feed = |sender: ReplySender<T>| async move {
+        while let Some(piece) = next() {
+            sender.send(Ok(piece)).await.ok()?;
         }
-    });
-    answers
+        None
+    };
+    stream_from(ahead_max, feed, interrupted)
 }
 
 impl<T> Stream for ReplyStream<T> {
@@ -66,7 +78,7 @@ impl Api {
         self.interrupted_with(request, ClientError::Stopped)
     }
 
-    /// Like [`Api::interrupted`], for a call that may have put a key: the error leaves that open.
+    /// Like [`Api::interrupted`], for a call that may have written a key: its error leaves the outcome open.
     pub fn interrupted_write<T>(
         &self,
         request: &Request<T>,
@@ -79,8 +91,7 @@ impl Api {
         request: &Request<T>,
         stopped: ClientError,
     ) -> impl Future<Output = Status> + Send + 'static {
-        let headers = request.metadata().clone().into_headers();
-        let leader = admission::wants_leader(&headers).then(|| self.node.clone());
+        let leader = admission::wants_leader(request.metadata().as_ref()).then(|| self.node.clone());
         let mut stopping = self.stopping.clone();
         async move {
             tokio::select! {

@@ -1,12 +1,13 @@
 //! The Watch service.
 use super::{
     Api, admission,
-    encoded::{self, HEAD},
-    frames,
+    admitted::{Admitted, Answer},
+    encoded,
+    frames::{self, HEAD},
     measure::Call,
     status,
 };
-use crate::{Tokio, generated::etcdserverpb::watch_server::Watch};
+use crate::Tokio;
 use bytes::{Buf as _, Bytes};
 use detcd_driver::{WatchReplies, WatchRequests};
 use detcd_proto::{
@@ -16,12 +17,11 @@ use detcd_proto::{
 use http::HeaderMap;
 use hyper::body::Frame;
 use std::{
-    future::Future,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 use tokio::{sync::oneshot, task::AbortHandle};
-use tonic::{Request, Response, Status, Streaming, body::Body, codegen::tokio_stream::Stream};
+use tonic::{Request, Status, Streaming, body::Body, codegen::tokio_stream::Stream};
 
 /// A chunk of the response ends after the messages with which it reaches this length.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -29,49 +29,46 @@ const CHUNK_BYTES: usize = 16 * 1024;
 const ALIKE_BYTES: usize = 64 * 1024;
 /// Events from this length on are sent as a chunk of their own, which watchers share.
 const SHARED_BYTES: usize = 16 * 1024;
-/// The room for the first message.
+/// The initial capacity for the first chunk, in bytes.
 const USUAL_BYTES: usize = 128;
 
-#[tonic::async_trait]
-impl Watch for Api {
-    type WatchStream = Messages;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let needs_leader = admission::wants_leader(request.metadata().as_ref());
-        let (requests, replies) = self.node_for(&request).watch(needs_leader).map_err(status)?;
-        let (tell, broken) = oneshot::channel();
-        let observed = request.extensions().get::<Call>().cloned();
-        let is_plain = encoded::is_plain(&request);
-        let caller = request.into_inner();
-        let pump = tokio::spawn(async move {
-            if let Err(why) = pass_on(caller, requests, observed).await {
-                // The send fails if the client has disconnected.
-                tell.send(why).ok();
-            }
-        });
-        let replies = Replies { replies, broken: Some(broken), pump: pump.abort_handle(), ended: false };
-        if !is_plain {
-            return Ok(Response::new(Messages(Some(replies))));
-        }
-        let (room, shared) = (USUAL_BYTES, Bytes::new());
-        let body = EncodedReplies { replies, buffer: Vec::new(), room, shared, trailers: None, ended: false };
-        Ok(encoded::response(Messages(None), Body::new(body)))
+/// Serves a watch stream. Unless the client compresses, its events are sent as the core has encoded them.
+pub async fn watch(call: Admitted<'_>) -> Result<Answer, Status> {
+    if !encoded::is_plain(&call.head.headers) {
+        return call.streaming(|api, request| async move { open(api, request) }).await;
     }
+    let replies = open(call.api, call.into_messages())?;
+    let (room, shared) = (USUAL_BYTES, Bytes::new());
+    let body = EncodedReplies { replies, buffer: Vec::new(), room, shared, trailers: None, ended: false };
+    Ok(Answer::Response(encoded::response(Body::new(body))))
+}
+
+/// Opens a stream in the driver, and starts the task that forwards the client's requests.
+fn open(api: &Api, request: Request<Streaming<WatchRequest>>) -> Result<Replies, Status> {
+    let needs_leader = admission::wants_leader(request.metadata().as_ref());
+    let (requests, replies) = api.node_for(&request).watch(needs_leader).map_err(status)?;
+    let (error_sender, broken) = oneshot::channel();
+    let observed = request.extensions().get::<Call>().cloned();
+    let caller = request.into_inner();
+    let forwarder = tokio::spawn(async move {
+        if let Err(why) = forward(caller, requests, observed).await {
+            // The send fails if the client has disconnected.
+            error_sender.send(why).ok();
+        }
+    });
+    Ok(Replies { replies, broken: Some(broken), forwarder: forwarder.abort_handle(), ended: false })
 }
 
 /// Forwards requests until the client closes its half; replies continue. Returns the error of an invalid request, which
 /// ends the stream: its client would wait for an answer.
-async fn pass_on(
+async fn forward(
     mut caller: Streaming<WatchRequest>,
     requests: WatchRequests<Tokio>,
     observed: Option<Call>,
 ) -> Result<(), Status> {
     while let Some(request) = caller.message().await? {
         if let (Some(call), Some(RequestUnion::CreateRequest(_))) = (&observed, &request.request_union) {
-            call.asked(&request.encode_to_vec());
+            call.log_request(&request.encode_to_vec());
         }
         requests.send(request).await.map_err(status)?;
     }
@@ -79,17 +76,17 @@ async fn pass_on(
 }
 
 /// The responses of one stream. Dropping it cancels the stream's watchers.
-pub struct Replies {
+struct Replies {
     replies: WatchReplies,
     /// Delivers the error of the request half; `None` once that half has ended without one.
     broken: Option<oneshot::Receiver<Status>>,
-    pump: AbortHandle,
+    forwarder: AbortHandle,
     ended: bool,
 }
 
 impl Drop for Replies {
     fn drop(&mut self) {
-        self.pump.abort();
+        self.forwarder.abort();
     }
 }
 
@@ -117,39 +114,36 @@ impl Replies {
     }
 }
 
-/// Responses for tonic, which compresses them; none if they are encoded here.
-pub struct Messages(Option<Replies>);
-
-impl Stream for Messages {
+/// The responses as messages, for tonic to compress.
+impl Stream for Replies {
     type Item = Result<WatchResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(replies) = &mut self.0 else { return Poll::Ready(None) };
-        let ready = ready!(replies.poll_ready(context));
+        let ready = ready!(self.poll_ready(context));
         Poll::Ready(ready.map(|ready| {
             ready?;
             let mut begin = Vec::new();
-            let events = replies.replies.encode(&mut begin, 0);
+            let events = self.replies.encode(&mut begin, 0);
             let message = Bytes::from(begin).chain(events);
             WatchResponse::decode(message).map_err(|error| Status::internal(error.to_string()))
         }))
     }
 }
 
-/// Responses in their encoding, as many at once as there are.
+/// The encoded responses as a body. All that are ready go into one chunk.
 struct EncodedReplies {
     replies: Replies,
     buffer: Vec<u8>,
     /// The length of the last chunk, as a guess for the next one.
     room: usize,
-    /// The end of the last message in the buffer.
+    /// The events that complete the last message in `buffer`. Other watchers share these bytes.
     shared: Bytes,
     trailers: Option<HeaderMap>,
     ended: bool,
 }
 
 impl EncodedReplies {
-    /// Adds the responses that there are, up to the length of a chunk.
+    /// Adds the responses that are ready, up to the length of a chunk.
     fn fill(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         while self.buffer.len() < CHUNK_BYTES && self.shared.is_empty() {
             let Poll::Ready(Some(ready)) = self.replies.poll_ready(context) else { break };
@@ -164,7 +158,7 @@ impl EncodedReplies {
             let at = self.buffer.len();
             self.buffer.resize(at + HEAD, 0);
             let shared = replies.encode(&mut self.buffer, SHARED_BYTES);
-            if let Err(why) = encoded::set_head(&mut self.buffer, at, shared.len()) {
+            if let Err(why) = frames::set_head(&mut self.buffer, at, shared.len()) {
                 self.buffer.truncate(at);
                 return Err(why);
             }

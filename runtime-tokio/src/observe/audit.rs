@@ -1,5 +1,6 @@
 //! `--audit-log`: one JSON line for each call. A thread writes them, so that a slow or full disk never delays a call.
-use crate::clock;
+use super::budget::ByteBudget;
+use crate::{clock, grpc::api};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MethodDescriptor, Value};
@@ -16,21 +17,20 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Lines that wait for the disk, and their length in bytes: a key can have megabytes. Further ones are lost.
+/// Maximum number of lines that wait for the disk. Further ones are lost.
 const WAITING_MAX: usize = 16 * 1024;
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Pause between two attempts to flush a full queue.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Fields of requests with text that is no secret. Numbers and switches are always shown.
+/// The text fields of requests that hold no secrets. Numbers and booleans are always shown.
 const TEXTS: [&str; 7] = ["key", "name", "peerURLs", "range_end", "role", "user", "version"];
 
 /// One line. The fields of the request follow the method; keys come first.
 #[derive(Debug, Default, Serialize)]
 pub struct Line<'a> {
-    /// The beginning of the call.
+    /// The time at which the call began.
     pub ts: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<&'a str>,
@@ -66,12 +66,11 @@ impl Line<'_> {
             let name = name.strip_suffix(BASE64).unwrap_or(name);
             name == "key" || name == "range_end"
         });
-        let method = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        Line { method, keys, request, ..Line::default() }
+        Line { method: api::path(method), keys, request, ..Line::default() }
     }
 }
 
-/// Ends the name of a field whose bytes are not text.
+/// The suffix for the name of a field whose bytes are not text.
 const BASE64: &str = "_base64";
 
 fn shown(message: &DynamicMessage) -> Map<String, Json> {
@@ -94,7 +93,7 @@ fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
         Value::Bool(value) => (*value).into(),
         Value::I32(value) => (*value).into(),
         Value::U32(value) => (*value).into(),
-        // As in protobuf's JSON.
+        // 64-bit integers are strings, as in protobuf's JSON.
         Value::I64(value) => value.to_string().into(),
         Value::U64(value) => value.to_string().into(),
         Value::EnumNumber(number) => match field.kind() {
@@ -112,36 +111,34 @@ fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
     })
 }
 
-enum Order {
-    /// A line and its place in the queue.
+enum Job {
+    /// A line and its share of the [`ByteBudget`].
     Write(String, OwnedSemaphorePermit),
-    /// Sent back when all lines before are written.
+    /// Asks for a reply once all earlier lines are written.
     Flush(oneshot::Sender<()>),
 }
 
 /// The sending half of the log.
 pub struct AuditLog {
-    orders: SyncSender<Order>,
-    /// One for each byte that may wait.
-    places: Arc<Semaphore>,
+    jobs: SyncSender<Job>,
+    budget: ByteBudget,
     lost: Arc<AtomicU64>,
 }
 
 impl AuditLog {
-    /// Each call of `output`'s `write` gets one line.
+    /// Starts the writing thread. Each call of `output`'s `write` gets one line.
     pub fn start(output: Box<dyn Write + Send>) -> io::Result<AuditLog> {
-        let (orders, waiting) = sync_channel(WAITING_MAX);
+        let (jobs, waiting) = sync_channel(WAITING_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let writer = Writer { output, lost: lost.clone(), has_failed: false };
         thread::Builder::new().name("audit-log".to_string()).spawn(move || writer.run(&waiting))?;
-        Ok(AuditLog { orders, places: Arc::new(Semaphore::new(WAITING_BYTES_MAX)), lost })
+        Ok(AuditLog { jobs, budget: ByteBudget::new(), lost })
     }
 
     pub fn write(&self, line: &Line<'_>) {
         let line = serde_json::to_string(line).expect("text and numbers serialize") + "\n";
-        let place = u32::try_from(line.len()).ok();
-        let place = place.and_then(|bytes| self.places.clone().try_acquire_many_owned(bytes).ok());
-        if place.is_none_or(|place| self.orders.try_send(Order::Write(line, place)).is_err()) {
+        let permit = self.budget.reserve(line.len());
+        if permit.is_none_or(|permit| self.jobs.try_send(Job::Write(line, permit)).is_err()) {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -156,10 +153,10 @@ impl AuditLog {
 
     /// Waits until all lines are written or lost.
     pub async fn flush(&self) {
-        let (tell, done) = oneshot::channel();
-        let mut order = Order::Flush(tell);
-        while let Err(TrySendError::Full(back)) = self.orders.try_send(order) {
-            order = back;
+        let (done_sender, done) = oneshot::channel();
+        let mut job = Job::Flush(done_sender);
+        while let Err(TrySendError::Full(back)) = self.jobs.try_send(job) {
+            job = back;
             tokio::time::sleep(FULL_PAUSE).await;
         }
         done.await.ok();
@@ -196,17 +193,17 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, orders: &Receiver<Order>) {
-        for order in orders {
-            match order {
-                Order::Write(line, place) => {
+    fn run(mut self, jobs: &Receiver<Job>) {
+        for job in jobs {
+            match job {
+                Job::Write(line, permit) => {
                     self.write(line);
-                    drop(place);
+                    drop(permit);
                 }
-                Order::Flush(tell) => {
+                Job::Flush(done_sender) => {
                     self.report();
                     // The member may have stopped waiting.
-                    tell.send(()).ok();
+                    done_sender.send(()).ok();
                 }
             }
         }
@@ -240,7 +237,6 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::api;
     use detcd_proto::etcdserverpb::{
         AuthUserAddRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
         WatchRequest, request_op, watch_request,

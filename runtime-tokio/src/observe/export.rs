@@ -38,22 +38,22 @@ const SCOPE: &str = "go.etcd.io/etcd";
 /// The receiver of spans, and how this member introduces itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collector {
-    /// Host and port.
+    /// The collector's host and port.
     pub address: String,
     pub service_name: String,
-    /// Empty for none.
+    /// The instance ID that spans carry; empty for none.
     pub instance_id: String,
 }
 
-pub enum Order {
-    /// The spans of one call, and their places in the queue.
+pub enum Job {
+    /// The spans of one call, and their share of the byte budget.
     Send(Vec<Span>, OwnedSemaphorePermit),
-    /// Sent back when all spans before are sent or lost.
+    /// Asks for a reply once all earlier spans are sent or lost.
     Flush(oneshot::Sender<()>),
 }
 
 /// Starts the task. `lost` counts the spans that the collector does not get.
-pub fn start(collector: Collector, lost: Arc<AtomicU64>, on: &Handle) -> Result<mpsc::Sender<Order>, String> {
+pub fn start(collector: Collector, lost: Arc<AtomicU64>, on: &Handle) -> Result<mpsc::Sender<Job>, String> {
     start_with(collector, lost, on, Variables::of_environment(), FIRST_PAUSE)
 }
 
@@ -63,9 +63,9 @@ fn start_with(
     on: &Handle,
     variables: Variables,
     first_pause: Duration,
-) -> Result<mpsc::Sender<Order>, String> {
+) -> Result<mpsc::Sender<Job>, String> {
     let route = Route::new(&collector.address, variables.tls.clone())?;
-    let (orders, waiting) = mpsc::channel(variables.waiting_max);
+    let (jobs, waiting) = mpsc::channel(variables.waiting_max);
     on.spawn(async move {
         let mut client = Grpc::new(route.channel());
         if variables.is_compressed {
@@ -73,7 +73,7 @@ fn start_with(
         }
         Exporter { collector, variables, client, first_pause, lost, is_down: false }.run(waiting).await;
     });
-    Ok(orders)
+    Ok(jobs)
 }
 
 struct Exporter {
@@ -87,37 +87,37 @@ struct Exporter {
 }
 
 impl Exporter {
-    async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
-        while let Some(mut order) = orders.recv().await {
-            let (mut batch, mut places, mut bytes, mut flushed) = (Vec::new(), Vec::new(), 0, None);
+    async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+        while let Some(mut job) = jobs.recv().await {
+            let (mut batch, mut permits, mut bytes, mut flushed) = (Vec::new(), Vec::new(), 0, None);
             let end = Instant::now() + self.variables.batch_interval;
             loop {
-                match order {
-                    Order::Send(spans, place) => {
+                match job {
+                    Job::Send(spans, permit) => {
                         batch.extend(spans);
-                        bytes += place.num_permits();
-                        places.push(place);
+                        bytes += permit.num_permits();
+                        permits.push(permit);
                     }
-                    Order::Flush(tell) => {
-                        flushed = Some(tell);
+                    Job::Flush(done_sender) => {
+                        flushed = Some(done_sender);
                         break;
                     }
                 }
                 if batch.len() >= self.variables.batch_spans || bytes >= BATCH_BYTES {
                     break;
                 }
-                match timeout_at(end, orders.recv()).await {
-                    Ok(Some(next)) => order = next,
+                match timeout_at(end, jobs.recv()).await {
+                    Ok(Some(next)) => job = next,
                     Ok(None) | Err(_) => break,
                 }
             }
             if !batch.is_empty() {
                 self.send(batch).await;
             }
-            drop(places);
-            if let Some(tell) = flushed {
+            drop(permits);
+            if let Some(done_sender) = flushed {
                 // The member may have stopped waiting.
-                tell.send(()).ok();
+                done_sender.send(()).ok();
             }
         }
     }
@@ -175,7 +175,7 @@ impl Exporter {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
-            // Many members must not come back at the same time.
+            // Jitter keeps many members from retrying at the same time.
             let chance = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
             match pauses.after(&error, chance) {
                 Some(pause) if Instant::now() + pause < end => sleep(pause).await,
@@ -250,13 +250,13 @@ mod tests {
         let (collector, lost) =
             (Collector { address, service_name: text("shop"), instance_id: String::new() }, Arc::default());
         let pause = Duration::from_millis(1);
-        let orders = start_with(collector, Arc::clone(&lost), &Handle::current(), variables, pause).unwrap();
+        let jobs = start_with(collector, Arc::clone(&lost), &Handle::current(), variables, pause).unwrap();
         for name in ["first", "second"] {
-            let place = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+            let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
             let spans = vec![Span { name: text(name), ..Span::default() }];
-            orders.send(Order::Send(spans, place)).await.unwrap();
-            let (tell, done) = oneshot::channel();
-            orders.send(Order::Flush(tell)).await.unwrap();
+            jobs.send(Job::Send(spans, permit)).await.unwrap();
+            let (done_sender, done) = oneshot::channel();
+            jobs.send(Job::Flush(done_sender)).await.unwrap();
             done.await.unwrap();
         }
         let seen = seen.lock().unwrap();

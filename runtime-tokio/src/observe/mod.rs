@@ -1,6 +1,7 @@
 //! Observers of calls: the audit log and traces. Each gets the details of a call when it has ended. Without observers,
 //! nothing is collected.
 pub mod audit;
+mod budget;
 mod export;
 mod operation;
 mod otlp;
@@ -16,7 +17,7 @@ use crate::{
     Tokio, clock,
     grpc::{
         OVERHEAD_BYTES,
-        frames::{HEAD, keep_first},
+        frames::{HEAD, first_field, keep_first},
     },
     steps::Steps,
 };
@@ -37,7 +38,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time for what is still to be written when the member stops.
+/// The time that each observer gets to empty its queue when the member stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The header of a response ends within this many bytes.
 const HEADER_BYTES: usize = 64;
@@ -52,13 +53,12 @@ pub struct Observers {
 #[derive(Clone, Copy, Debug)]
 pub struct ServerAddress(pub SocketAddr);
 
-/// The address of a client of the JSON gateway, an extension of the calls made for it. Headers would not do: a client sets
-/// them.
+/// The address of a client of the JSON gateway, an extension of the calls made for it. A client could forge a header.
 #[derive(Clone, Copy, Debug)]
 pub struct GatewayClient(pub IpAddr);
 
 impl Observers {
-    /// `None` if no observer wants this call. `node` acts for the caller.
+    /// Begins to observe a call; `None` if no observer wants it. `node` acts for the caller.
     pub fn begin(
         self: &Arc<Self>,
         node: Node<Tokio>,
@@ -85,7 +85,7 @@ impl Observers {
         })
     }
 
-    /// Writes what is waiting, unless that takes too long.
+    /// Waits until the observers have emptied their queues, or for `FLUSH_TIMEOUT` each.
     pub async fn flush(&self) {
         if let Some(audit) = &self.audit {
             tokio::time::timeout(FLUSH_TIMEOUT, audit.flush()).await.ok();
@@ -102,7 +102,7 @@ pub struct Observed {
     trace: Option<Context>,
     client: Option<String>,
     server: Option<ServerAddress>,
-    /// `None` also for a token that this member learns during the call.
+    /// The user at the beginning of the call. `None` also for a token that this member learns only during the call.
     user: Option<String>,
     node: Node<Tokio>,
     /// The only request of the call as it arrived. Empty if the client can send several.
@@ -114,8 +114,8 @@ pub struct Observed {
     served: OnceLock<(Instant, Steps)>,
 }
 
-/// The end of a call.
-pub struct End<'a> {
+/// The outcome of a call that has ended.
+pub struct CallOutcome<'a> {
     pub method: &'a MethodDescriptor,
     pub begun: Instant,
     pub sent_bytes: u64,
@@ -146,7 +146,7 @@ impl Observed {
     }
 
     /// Logs a message of a client that can send several.
-    pub fn asked(&self, method: &MethodDescriptor, message: &[u8]) {
+    pub fn log_request(&self, method: &MethodDescriptor, message: &[u8]) {
         if let Some(audit) = &self.observers.audit {
             let user = self.user();
             audit.write(&audit::Line {
@@ -159,7 +159,7 @@ impl Observed {
     }
 
     /// Hands the call to the observers.
-    pub fn end(&self, end: &End<'_>) {
+    pub fn end(&self, end: &CallOutcome<'_>) {
         let (now, wall) = (Instant::now(), clock::wall_nanos());
         let wall = |at: Instant| {
             let before = now.saturating_duration_since(at).as_nanos();
@@ -216,10 +216,8 @@ impl Observed {
 
 /// The revision in the header of a response, which is its first field. `None` for a compressed response.
 fn revision(reply: &[u8]) -> Option<i64> {
-    const FIRST_FIELD: u8 = (1 << 3) | 2;
-    let mut rest = reply.strip_prefix(&[0])?.get(HEAD - 1..)?.strip_prefix(&[FIRST_FIELD])?;
-    let length = prost::decode_length_delimiter(&mut rest).ok()?;
-    let header = ResponseHeader::decode(rest.get(..length)?).ok()?;
+    let message = reply.strip_prefix(&[0])?.get(HEAD - 1..)?;
+    let header = ResponseHeader::decode(first_field(message)?).ok()?;
     Some(header.revision).filter(|revision| *revision > 0)
 }
 

@@ -10,7 +10,7 @@ use detcd_proto::{
     },
 };
 
-/// `None` for a call without such a span. `path`: service and method.
+/// The name and attributes of a call's operation span; `None` if it has none. `path`: service and method.
 pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     Some(match path {
         "etcdserverpb.KV/Range" => {
@@ -53,7 +53,7 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
 /// Maximum length of a text that callers choose. A collector refuses a whole batch that is too large.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Cuts a long text.
+/// Cuts a text to `TEXT_BYTES_MAX`.
 pub fn shortened(text: &str) -> String {
     (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default().to_string()
 }

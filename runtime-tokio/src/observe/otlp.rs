@@ -134,7 +134,6 @@ value_from! {
     i64 => Number;
 }
 
-/// An attribute.
 pub fn attribute(key: &str, value: impl Into<Value>) -> KeyValue {
     KeyValue { key: key.to_string(), value: Some(AnyValue { value: Some(value.into()) }) }
 }

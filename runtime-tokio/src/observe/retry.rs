@@ -1,9 +1,9 @@
-//! When a batch that the collector refused is sent again, by the rules of the OpenTelemetry protocol.
+//! Decides when a batch that the collector refused is sent again, by the rules of the OpenTelemetry protocol.
 use prost::Message;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// etcd's pauses: each is longer than the one before, and varies by half.
+/// Each pause is this many times as long as the one before, and varies by half, as in etcd.
 const GROWTH: f64 = 1.5;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -49,7 +49,7 @@ impl Pauses {
         Pauses { next: first }
     }
 
-    /// `None` if the error is final. `chance`: between 0 and 1.
+    /// The pause after this error; `None` if the error is final. `chance`: a random number between 0 and 1.
     pub fn after(&mut self, error: &Status, chance: f64) -> Option<Duration> {
         let asked = asked_pause(error);
         let is_temporary = match error.code() {
@@ -59,7 +59,7 @@ impl Pauses {
             | Code::OutOfRange
             | Code::Unavailable
             | Code::DataLoss => true,
-            // The collector recovers only if it says so.
+            // This error is temporary only if the collector names a pause.
             Code::ResourceExhausted => asked.is_some(),
             _ => false,
         };
@@ -69,7 +69,7 @@ impl Pauses {
     }
 }
 
-/// The minimum that the collector asks for.
+/// The minimum pause that the collector asks for.
 fn asked_pause(error: &Status) -> Option<Duration> {
     let details = Details::decode(error.details()).ok()?.details;
     let detail = details.iter().find(|detail| detail.type_url.ends_with("/google.rpc.RetryInfo"))?;

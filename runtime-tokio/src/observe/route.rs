@@ -27,10 +27,10 @@ const PORT: u16 = 443;
 #[derive(Clone)]
 pub struct Route {
     endpoint: Endpoint,
-    /// Host and port.
+    /// The collector's host and port.
     address: String,
     files: Option<ClientFiles>,
-    /// Set once the files can be read: traces do not keep a member from starting.
+    /// The TLS client, set once its files can be read: traces must not keep a member from starting.
     tls: Arc<OnceLock<ClientTls>>,
 }
 

@@ -1,7 +1,8 @@
 //! Traces: a span for each sampled call, one inside for the operation, and inside that one for each step.
 use super::{
-    End,
-    export::{self, Collector, Order},
+    CallOutcome,
+    budget::ByteBudget,
+    export::{self, Collector, Job},
     operation::{self, shortened},
     otlp::{KeyValue, Span, SpanKind, Status, StatusCode, attribute},
     trace_context::{self, Parent},
@@ -18,50 +19,43 @@ use std::{
     },
     time::Instant,
 };
-use tokio::{
-    runtime::Handle,
-    sync::{Semaphore, mpsc},
-};
+use tokio::{runtime::Handle, sync::mpsc};
 
-/// Maximum size of the spans that wait for the collector. Further ones are lost.
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Sampling rates are relative to this.
+/// The sampling rate that takes every trace: rates are in millionths.
 pub const ALL: u32 = 1_000_000;
 
-/// Errors of the server; others are the caller's, and no errors of its span.
+/// The codes that mark a span as failed. The other errors are the caller's fault.
 const ERRORS: [&str; 6] =
     ["Unknown", "DeadlineExceeded", "Unimplemented", "Internal", "Unavailable", "DataLoss"];
 
 /// Samples calls and sends their spans to the collector.
 pub struct Tracer {
-    orders: mpsc::Sender<Order>,
+    jobs: mpsc::Sender<Job>,
     lost: Arc<AtomicU64>,
-    /// One for each byte that may wait for the collector.
-    places: Arc<Semaphore>,
-    /// A trace is sampled if half the second half of its ID is below this.
+    budget: ByteBudget,
+    /// A trace is sampled if the last 64 bits of its ID, shifted right by one, are below this.
     limit: u64,
     /// The state of the generator of IDs.
     ids: AtomicU64,
 }
 
-/// The place of a call's span.
+/// The trace and the parent of a call's span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context {
     trace: [u8; 16],
-    /// Empty for the first span of a trace.
+    /// The ID of the parent span; empty for the first span of a trace.
     parent: Vec<u8>,
     state: String,
 }
 
 /// A call that has ended.
 pub struct Call<'a> {
-    pub end: &'a End<'a>,
+    pub end: &'a CallOutcome<'a>,
     pub ended: Instant,
     /// When the handler was done, and its steps.
     pub served: Option<(Instant, Steps)>,
     pub server: Option<SocketAddr>,
-    /// Empty if the client could send several.
+    /// The only request; empty if the client could send several.
     pub request: Bytes,
 }
 
@@ -71,11 +65,11 @@ impl Tracer {
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(|error| error.to_string())?;
         let lost = Arc::new(AtomicU64::new(0));
-        let orders = export::start(collector, lost.clone(), on)?;
+        let jobs = export::start(collector, lost.clone(), on)?;
         let limit = (u128::from(per_million) << 63) / u128::from(ALL);
         let limit = u64::try_from(limit).unwrap_or(u64::MAX);
-        let places = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        Ok(Tracer { orders, lost, places, limit, ids: AtomicU64::new(u64::from_le_bytes(seed)) })
+        let ids = AtomicU64::new(u64::from_le_bytes(seed));
+        Ok(Tracer { jobs, lost, budget: ByteBudget::new(), limit, ids })
     }
 
     /// Continues the caller's trace, or begins one. `None` if the call is not sampled.
@@ -93,7 +87,7 @@ impl Tracer {
 
     /// Sends the spans of a call. `wall`: nanoseconds since 1970.
     pub fn end(&self, context: &Context, call: &Call<'_>, wall: impl Fn(Instant) -> u64) {
-        let End { method, begun, code, message, .. } = *call.end;
+        let CallOutcome { method, begun, code, message, .. } = *call.end;
         let path = format!("{}/{}", method.parent_service().full_name(), method.name());
         let mut spans = Vec::new();
         let mut add = |parent: &[u8], name: &str, kind: SpanKind, from, to, attributes: Vec<KeyValue>| {
@@ -125,8 +119,8 @@ impl Tracer {
                 Some((name, attributes)) => add(&own, name, SpanKind::Internal, begun, served, attributes),
                 None => own,
             };
-            for part in steps.parts(begun) {
-                add(&inner, part.name, SpanKind::Internal, part.begun, part.ended, Vec::new());
+            for step in steps.timed(begun) {
+                add(&inner, step.name, SpanKind::Internal, step.begun, step.ended, Vec::new());
             }
             if !method.is_server_streaming() {
                 add(&own, "encoded", SpanKind::Internal, served, call.ended, Vec::new());
@@ -135,24 +129,22 @@ impl Tracer {
         if let Some(own) = spans.first_mut().filter(|_| ERRORS.contains(&code)) {
             own.status = Some(Status { message: shortened(message), code: StatusCode::Error.into() });
         }
-        let (count, bytes) = (spans.len() as u64, spans.iter().map(Span::encoded_len).sum::<usize>());
-        let place = u32::try_from(bytes)
-            .ok()
-            .and_then(|bytes| self.places.clone().try_acquire_many_owned(bytes).ok());
-        if place.is_none_or(|place| self.orders.try_send(Order::Send(spans, place)).is_err()) {
+        let count = spans.len() as u64;
+        let permit = self.budget.reserve(spans.iter().map(Span::encoded_len).sum());
+        if permit.is_none_or(|permit| self.jobs.try_send(Job::Send(spans, permit)).is_err()) {
             self.lost.fetch_add(count, Ordering::Relaxed);
         }
     }
 
     /// Waits until the collector has all spans, or does not answer.
     pub async fn flush(&self) {
-        let (tell, done) = tokio::sync::oneshot::channel();
-        if self.orders.send(Order::Flush(tell)).await.is_ok() {
+        let (done_sender, done) = tokio::sync::oneshot::channel();
+        if self.jobs.send(Job::Flush(done_sender)).await.is_ok() {
             done.await.ok();
         }
     }
 
-    /// SplitMix64, which repeats no number and needs no lock.
+    /// The next ID, by SplitMix64, which repeats no number and needs no lock.
     fn id(&self) -> u64 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut id = self.ids.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);

@@ -1,5 +1,5 @@
-//! The place of a call in its caller's trace, from the headers of the W3C. Headers that break its rules are ignored, as in
-//! OpenTelemetry's library for Go, so a caller cannot make spans large.
+//! The caller's trace and span, from the headers of W3C Trace Context. Invalid headers are ignored, as in OpenTelemetry's
+//! library for Go, so a caller cannot make spans large.
 use http::HeaderMap;
 use std::collections::BTreeSet;
 
@@ -23,14 +23,14 @@ pub struct Parent {
     pub state: String,
 }
 
-/// `None` if the caller has no trace.
+/// The caller's span; `None` if the caller has no trace.
 pub fn parent(headers: &HeaderMap) -> Option<Parent> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let parent = position(text(TRACEPARENT)?)?;
     Some(Parent { state: text(TRACESTATE).and_then(state).unwrap_or_default(), ..parent })
 }
 
-/// The content of `traceparent`.
+/// Parses `traceparent`.
 fn position(text: &str) -> Option<Parent> {
     fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
         let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -58,7 +58,7 @@ fn position(text: &str) -> Option<Parent> {
     })
 }
 
-/// The content of `tracestate`. One invalid entry makes all of it invalid.
+/// Parses `tracestate`. One invalid entry makes all of it invalid.
 fn state(text: &str) -> Option<String> {
     let (mut keys, mut entries) = (BTreeSet::new(), Vec::new());
     for entry in text.split(',').filter(|entry| !entry.is_empty()) {
@@ -72,7 +72,7 @@ fn state(text: &str) -> Option<String> {
     Some(entries.join(","))
 }
 
-/// A name, or a tenant and its system with `@` between them.
+/// Whether this is a key of `tracestate`: a name, or a tenant and its system with `@` between them.
 fn is_key(key: &str) -> bool {
     let is_part = |part: &str, max: usize| {
         let is_known =

@@ -7,23 +7,23 @@ use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Variables {
-    /// Sent with each batch.
+    /// The headers that are sent with each batch.
     pub headers: HeaderMap,
-    /// Of the resource, by name.
+    /// The attributes of the resource, by name.
     pub attributes: BTreeMap<String, String>,
-    /// For connections with TLS.
+    /// The certificate files, if connections use TLS.
     pub tls: Option<ClientFiles>,
     pub is_compressed: bool,
-    /// For one batch with all its attempts.
+    /// The time for one batch with all its attempts.
     pub timeout: Duration,
     /// Time to collect a batch, and the number of spans after which it is sent early.
     pub batch_interval: Duration,
     pub batch_spans: usize,
-    /// Calls whose spans wait for the collector. Spans of further ones are lost.
+    /// Maximum number of calls whose spans wait for the collector. Spans of further calls are lost.
     pub waiting_max: usize,
-    /// Of one span. `None`: without limit.
+    /// Maximum number of attributes of one span; `None` for no limit.
     pub attributes_max: Option<usize>,
-    /// Characters of one attribute.
+    /// Maximum number of characters of one attribute; `None` for no limit.
     pub text_max: Option<usize>,
 }
 
@@ -32,7 +32,7 @@ impl Variables {
         Variables::parse(|name| std::env::var(name).ok())
     }
 
-    /// Logs values that cannot be used, and ignores them.
+    /// Reads the variables. Invalid values are logged and ignored.
     fn parse(variable: impl Fn(&str) -> Option<String>) -> Variables {
         let given = |name: &str| {
             let value = variable(name).unwrap_or_default().trim().to_string();

@@ -1,7 +1,7 @@
 //! In-process calls of the gRPC services, as frames without a connection. Checks, limits and counts apply as on the
 //! network.
 use crate::{
-    grpc::{Services, frames::HEAD},
+    grpc::{Services, api, frames::HEAD},
     observe::GatewayClient,
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -28,7 +28,7 @@ pub fn frame(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// `caller`: the client's address.
+/// Starts a call; `body` has its framed requests. `caller`: the client's address.
 pub async fn call<B>(
     services: &Services,
     caller: Option<IpAddr>,
@@ -42,10 +42,9 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let mut request = Request::new(body);
-    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     *request.method_mut() = http::Method::POST;
     *request.version_mut() = Version::HTTP_2;
-    *request.uri_mut() = path.parse().expect("names of services and methods are plain ASCII");
+    *request.uri_mut() = api::path(method).parse().expect("names of services and methods are plain ASCII");
     *request.headers_mut() = metadata;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));

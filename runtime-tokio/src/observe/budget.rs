@@ -1,0 +1,19 @@
+//! Limits the bytes that wait in an observer's queue. A limit on entries is not enough, since a key can have megabytes.
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// One permit for each byte that may wait.
+pub struct ByteBudget(Arc<Semaphore>);
+
+impl ByteBudget {
+    pub fn new() -> ByteBudget {
+        ByteBudget(Arc::new(Semaphore::new(WAITING_BYTES_MAX)))
+    }
+
+    /// Reserves bytes until the permit is dropped. `None` if the queue is full.
+    pub fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+}
