@@ -3,7 +3,6 @@ pub mod checkers;
 pub mod invariants;
 pub mod pace;
 pub mod probes;
-mod protobuf;
 mod quoted;
 pub mod reference;
 pub mod spec;

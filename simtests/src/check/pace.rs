@@ -6,89 +6,19 @@
 //! once, and many reads at once. Retransmissions show in the number of messages.
 use crate::{
     check::checkers::Leases,
-    plan::{Plan, UNBOUNDED_BYTES},
+    plan::{Plan, burst::Burst, clients::ClientSettings, faults::PermanentFailures, keys},
     run::harness::Harness,
-    world::client::{Client, ClientSettings, Ended},
+    world::client::{Client, Ended},
     world::cluster::Cluster,
-    world::nemesis::PermanentFailures,
-    world::workload::Workload,
 };
-use detcd_core::Limits;
 use detcd_jepsen_like::history::{Outcome, Request};
 use detcd_runtime_sim::{
     Concern, Event, Latency, Receiver, Rng, Slot, disk::Knobs, links::Weather, observer, oneshot,
 };
-use serde::{Deserialize, Serialize};
-use std::{
-    fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
-
-/// The requests sent at once.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Burst {
-    /// 0: the pace is not checked.
-    pub requests: u64,
-    pub value_bytes: u64,
-}
-
-impl fmt::Display for Burst {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} writes of {} bytes at once, then as many reads", self.requests, self.value_bytes)
-    }
-}
-
-/// The size of a put beyond its value: names of fields, key, header, and the entry around it.
-const PUT_BYTES: u64 = 64;
-
-/// Several times as many as a burst has requests.
-const ROOM: usize = 500;
-
-impl Burst {
-    /// Only for clusters that end the run complete: lost members, membership changes and full quotas have a pace of
-    /// their own.
-    pub fn draw(plan: &mut Plan) -> Burst {
-        let rng = &mut Rng::split(plan.seed, Concern::Plan, 40);
-        let settings = &mut plan.settings;
-        let is_complete = plan.permanent == PermanentFailures::default() && settings.spares == 0;
-        if !is_complete || settings.quota_bytes > 0 {
-            return Burst::default();
-        }
-        if rng.permille(150) {
-            // A window that shrinks shows only if the burst fills it several times, and nothing else is narrower.
-            (settings.max_message_bytes, settings.max_inflight_messages) = (300, 16);
-            settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
-            settings.snapshot_catchup_entries = settings.snapshot_catchup_entries.max(1_000);
-            settings.limits = Limits::default();
-        }
-        let Limits { inbox, requests_waiting, apply_gap, .. } = settings.limits;
-        if inbox.min(requests_waiting).min(apply_gap) < ROOM {
-            // Requests would be rejected, and messages of peers lost.
-            return Burst::default();
-        }
-        // Most bursts need a message for each request, which fills a small window.
-        let full = (settings.max_message_bytes as u64).clamp(PUT_BYTES + 10, 4_096) - PUT_BYTES;
-        let value_bytes = if rng.coin() || settings.max_inflight_messages <= 16 { full } else { 10 };
-        // More would be rejected.
-        let most = settings.max_uncommitted_bytes / 2 / (value_bytes + PUT_BYTES);
-        let requests = most.min(*rng.pick(&[16, 64, 64]));
-        // A follower that lags behind a truncated log needs a snapshot, which takes its time.
-        let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) > 4 * requests;
-        if keeps_log && requests > 1 { Burst { requests, value_bytes } } else { Burst::default() }
-    }
-
-    fn request_bytes(self) -> u64 {
-        self.value_bytes + PUT_BYTES
-    }
-
-    /// The number of messages or writes, if none may have more bytes than that.
-    fn parts(self, limit: u64) -> u64 {
-        self.requests.div_ceil((limit / self.request_bytes()).max(1))
-    }
-}
 
 /// Counts the messages of members.
 #[derive(Clone, Default)]
@@ -255,7 +185,7 @@ async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
     handle.nap(plan.weather.latency.tail_ns + plan.disk.sync.tail_ns + 4 * bound.heartbeat_ns).await;
     let lone = Burst { requests: 1, ..burst };
     let request = |step: usize, number: u64, reads: bool| {
-        let key = Workload::key(number % plan.keys);
+        let key = keys::key(number % plan.keys);
         if reads { Request::get(key) } else { Request::put(key, value(step, number, burst.value_bytes)) }
     };
     let steps = [

@@ -1,5 +1,5 @@
 use super::*;
-use crate::plan::profile::Profile;
+use crate::plan::{burst::PUT_BYTES, profile::Profile};
 use detcd_core::SeededBugs;
 
 /// A window of 4 messages with two requests each, and a leader that is never the slower one.

@@ -2,23 +2,33 @@
 //! begins (`draw`), and plain data: a plan can be printed, saved, shrunk and run again.
 pub mod auto_compaction;
 pub mod branch;
-pub(crate) mod draw;
-pub(crate) mod limits;
+pub mod burst;
+pub mod clients;
+mod draw;
+pub mod faults;
+pub mod keys;
+mod limits;
+pub mod membership;
+pub mod mix;
 pub mod origin;
 pub(crate) mod parts;
 pub mod profile;
+pub mod settings;
 pub mod token;
+pub mod watch;
 
-use crate::{
-    check::pace::Burst,
-    plan::{branch::Branches, origin::Origin},
-    world::client::{ClientSettings, lock_client::Contest, watcher::WatchOptions},
-    world::cluster::Settings,
-    world::membership::Step,
-    world::nemesis::{self, Fault, FaultKind, PermanentFailures, TriggeredFault},
-    world::workload::Mix,
+use self::{
+    branch::Branches,
+    burst::Burst,
+    clients::{ClientSettings, Contest},
+    faults::{Fault, FaultKind, PermanentFailures, TriggeredFault},
+    membership::Step,
+    mix::Mix,
+    origin::Origin,
+    settings::Settings,
+    watch::WatchOptions,
 };
-use detcd_runtime_sim::{Concern, Rng, clock::Clock, disk::Knobs, links::Weather};
+use detcd_runtime_sim::{clock::Clock, disk::Knobs, links::Weather};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -84,26 +94,12 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Replaces triggered faults by as many at random times, to measure what triggers are worth.
-    pub fn without_aim(mut self) -> Plan {
-        let rng = &mut Rng::split(self.seed, Concern::Faults, 3);
-        let triggered_faults = std::mem::take(&mut self.triggered_faults);
-        self.faults.extend(nemesis::at_random_times(
-            rng,
-            &triggered_faults,
-            self.settings.slots(),
-            self.storm_ns,
-        ));
-        self.faults.sort_by_key(|fault| fault.at_ns);
-        self
-    }
-
     pub fn has_leadership_transfers(&self) -> bool {
-        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::LeadershipTransfer(_)))
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::LeadershipTransfer { .. }))
     }
 
     pub fn stops_clocks(&self) -> bool {
-        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Freeze(_)))
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Freeze { .. }))
     }
 
     /// Whether a leader may reject proposals because too many bytes wait for a quorum.

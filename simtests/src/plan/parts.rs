@@ -1,9 +1,9 @@
 //! The parts of a plan that a run can do without, and the search for those that a failure needs.
-use crate::{
-    check::pace::Burst,
-    plan::{Plan, UNBOUNDED_BYTES, auto_compaction::AutoCompaction, limits},
-    world::nemesis::FinalFault,
+use super::{
+    Plan, UNBOUNDED_BYTES, auto_compaction::AutoCompaction, burst::Burst, faults::FinalFault,
+    settings::COMPACTION_BATCH,
 };
+use detcd_core::{Limits, Span};
 use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
 
 /// The order is that of a plan's text.
@@ -70,7 +70,10 @@ pub const SETTINGS: [Setting; 20] = [
     }),
     setting("a small quota", |plan| plan.settings.quota_bytes = 0),
     setting("automatic compaction", |plan| plan.settings.auto_compaction = AutoCompaction::None),
-    setting("small internal limits", limits::relax),
+    setting("small internal limits", |plan| {
+        plan.settings.limits = Limits::default();
+        (plan.settings.compaction_batch, plan.settings.compaction_pause) = (COMPACTION_BATCH, Span::ZERO);
+    }),
     setting("a burst of requests at the end", |plan| plan.burst = Burst::default()),
     setting("leases that are renewed late", |plan| plan.lease_keepers = 0),
     setting("a comparison with the reference model", |plan| plan.has_model = false),

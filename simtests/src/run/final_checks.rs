@@ -4,11 +4,12 @@ use crate::{
     check::checkers::{self, Leases, Reach},
     check::pace,
     check::verdict::Verdict,
-    plan::auto_compaction::AutoCompaction,
+    plan::keys,
+    plan::{auto_compaction::AutoCompaction, clients::ClientSettings, faults::FinalFault},
     run::harness::Harness,
-    world::client::{Client, ClientSettings},
+    world::client::Client,
     world::membership,
-    world::nemesis::{self, FinalFault},
+    world::nemesis,
     world::workload::Workload,
 };
 use detcd_core::Limits;
@@ -188,7 +189,7 @@ async fn members_answer(run: &Closing<'_>) -> Finding {
             continue;
         }
         let mut client = run.client(run.plan.clients + member as u32, member, 1000 + member as u64);
-        let key = Workload::key(0);
+        let key = keys::key(0);
         for request in [Request::put(key, format!("closing-{member}")), Request::Range(Workload::all_keys())]
         {
             let mut answered = false;

@@ -1,14 +1,15 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
     check::checkers::{
-        Chronicle, Expected, Initial, Leases, Modelled, Permits, Queues, Rebuilt, Retained, Statuses, Turns,
-        Watched, Work, guarded_writes,
+        Chronicle, Expected, Leases, Modelled, Permits, Queues, Rebuilt, Retained, Statuses, Turns, Watched,
+        Work, guarded_writes,
     },
     check::pace::Traffic,
-    plan::{Plan, origin::Beginning},
+    plan::Plan,
     world::client::{Client, Recorder},
     world::cluster::Cluster,
     world::flag::Flag,
+    world::origin::{Beginning, Initial},
 };
 use detcd_runtime_sim::{Concern, Rng};
 

@@ -12,17 +12,18 @@ pub(crate) mod trials;
 pub use crate::{check::verdict::Verdict, run::outcome::Outcome};
 
 use crate::{
-    check::checkers::{self, Initial, Linear, Made, Seen},
+    check::checkers::{self, Linear, Made, Seen},
     check::invariants::{
         Canary, Checkpoints, Durability, HaltsWithReason, NoCorruption, NoVoteWithoutTail, OneLeaderPerTerm,
     },
     check::probes::Probes,
     check::spec::{self, RaftSpec},
-    plan::{Plan, auto_compaction::AutoCompaction, origin::Beginning, profile::Profile, token::Engine},
+    plan::{Plan, auto_compaction::AutoCompaction, profile::Profile, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     search::explore::Scout,
     world::cluster::Cluster,
     world::nemesis::{Supervisor, Triggers},
+    world::origin::{Beginning, Initial},
 };
 use detcd_core::SeededBugs;
 use detcd_jepsen_like::history::History;
@@ -225,7 +226,7 @@ async fn simulate(plan: Plan, options: Options, scout: Option<Scout>) -> (Outcom
     let (settings, clocks) = (plan.settings.clone(), plan.clocks.clone());
     let mut cluster = Cluster::new(plan.seed, settings, clocks, plan.weather, keep, BUDGET);
     let handle = cluster.handle().clone();
-    let beginning = plan.origin.begin(&cluster.settings().founders(), &cluster.config(0));
+    let beginning = Beginning::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
     // A member that has not caught up yet would show less than there was at the beginning.
     cluster.serves_when_ready = beginning.is_some();
     let recorder = options.record.then(|| RunRecorder::begin(&handle, plan.to_string()));

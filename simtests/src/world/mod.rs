@@ -3,5 +3,8 @@ pub mod client;
 pub mod cluster;
 pub(crate) mod flag;
 pub(crate) mod membership;
+pub mod membership_log;
 pub mod nemesis;
+pub mod origin;
+pub mod wal;
 pub mod workload;

@@ -18,10 +18,9 @@ use detcd_runtime_sim::{
 use detcd_simtests::{
     check::checkers::{self, Answered, Chronicle, Expected, Leases, Linear, Seen, Watched, Work, fenced},
     check::invariants::{Durability, OneLeaderPerTerm},
-    world::client::{
-        Recorder,
-        watcher::{Start, WatchOptions},
-    },
+    plan::watch::{Start, WatchOptions},
+    world::client::Recorder,
+    world::origin::Initial,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -774,7 +773,7 @@ fn the_changed_keys_of_a_revision_are_those_of_its_write() {
         checkers::linearizable(Seen {
             history: &history,
             made: &made(&store),
-            initial: &checkers::Initial::default(),
+            initial: &Initial::default(),
             compacts: false,
         })
     };

@@ -16,7 +16,7 @@ fn a_corrupt_member_is_named_by_the_alarm() {
     use detcd_core::{SeededBug, SeededBugs};
     use detcd_proto::etcdserverpb as pb;
     use detcd_runtime_sim::{Keep, clock::Clock, links::Weather, perform_queued};
-    use detcd_simtests::world::cluster::{Cluster, Settings};
+    use detcd_simtests::{plan::settings::Settings, world::cluster::Cluster};
 
     let plans = (0..).map(|seed| run::plan(seed, Options::default()));
     let plan = plans.into_iter().find(|plan| plan.settings.members == 3).unwrap();

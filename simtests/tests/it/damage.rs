@@ -3,10 +3,9 @@
 use detcd_core::wal::{Reader, SegmentName, Writer};
 use detcd_proto::{etcdserverpb::Metadata, raftpb};
 use detcd_simtests::{
-    check::invariants::entry_data,
-    plan::Plan,
+    plan::{Plan, faults::Fault},
     run::{self, Options, Verdict},
-    world::nemesis::Fault,
+    world::wal::entry_data,
 };
 
 fn segment() -> Vec<u8> {

@@ -1,10 +1,11 @@
 //! Linearizability of the clients' history, with etcd's revisions: the checker of `detcd-jepsen-like`, which also gets
 //! the keys that each revision changed.
 use super::Made;
+use crate::world::origin::Initial;
 use detcd_core::store::Record;
 use detcd_jepsen_like::{
     check::{Stats, Verdict, check_all, etcd},
-    history::{History, KeyValue, OpId},
+    history::{History, OpId},
 };
 
 pub enum Linear {
@@ -12,21 +13,6 @@ pub enum Linear {
     Illegal(String),
     /// The search ran out of budget.
     Unknown(String),
-}
-
-/// The store before the first operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Initial {
-    pub revision: i64,
-    /// Everything below was compacted; 0 if nothing was.
-    pub compacted: i64,
-    pub pairs: Vec<KeyValue>,
-}
-
-impl Default for Initial {
-    fn default() -> Initial {
-        Initial { revision: 1, compacted: 0, pairs: Vec::new() }
-    }
 }
 
 /// The evidence of one run.

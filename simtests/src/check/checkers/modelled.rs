@@ -5,11 +5,11 @@
 //! States are collected during the run and compared after it, in the order of the log, so the first difference is the
 //! oldest one.
 use crate::{
-    check::invariants::CHECKPOINTS,
     check::quoted::Quoted,
     check::reference::{Lease, Model, Revision, Row, backend::Backend},
-    plan::origin::Beginning,
     world::cluster::Cluster,
+    world::origin::Beginning,
+    world::wal::CHECKPOINTS,
 };
 use bytes::Bytes;
 use detcd_core::{

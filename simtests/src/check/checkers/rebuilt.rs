@@ -3,9 +3,9 @@
 //! since.
 use super::difference::difference;
 use crate::{
-    check::invariants::{FOLDER, Record, is_log, read, records},
-    plan::origin::Beginning,
     world::cluster::Cluster,
+    world::origin::Beginning,
+    world::wal::{FOLDER, Record, is_log, read, records},
 };
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_proto::raftpb;

@@ -3,8 +3,8 @@
 //! proposed.
 use super::read_clocks;
 use crate::{
-    check::invariants::{Record, is_log, records},
     plan::auto_compaction::AutoCompaction,
+    world::wal::{Record, is_log, records},
 };
 use detcd_core::{Config, Moment, Span, state::State};
 use detcd_jepsen_like::history::{History, Operation, Request};

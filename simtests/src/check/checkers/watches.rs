@@ -2,7 +2,7 @@
 use crate::{
     check::checkers::chronicle::event,
     check::quoted::Quoted,
-    world::client::watcher::{Start, WatchOptions},
+    plan::watch::{Start, WatchOptions},
 };
 use detcd_core::store::Record;
 use detcd_jepsen_like::{

@@ -1,17 +1,13 @@
 //! Checkpoints: the log names only checkpoints that are complete on the disk, and a member removes nothing that its
 //! next start could need (Raft paper, section 7).
-use super::{
-    images::Images,
-    mirror::{FOLDER, Record, has_entry, is_log, outline, read, records},
-};
+use super::images::Images;
+use crate::world::wal::{CHECKPOINTS, FOLDER, Record, has_entry, is_log, outline, read, records};
 use detcd_core::{
     checkpoint::snap,
     wal::{Replayed, Start},
 };
 use detcd_runtime_sim::{Slot, World, disk::Platter, observer};
 use std::collections::{BTreeMap, BTreeSet};
-
-pub const CHECKPOINTS: &str = snap::FOLDER;
 
 /// The checkpoints that must be there before the log that leads to the older one may go.
 const KEPT: usize = 2;

@@ -1,16 +1,11 @@
 //! A member halts only if its disk fails, and always if its disk destroyed synced data. Then it names the file, and
 //! never goes on with the rest. A member that finds any other damage has caused it itself, or cannot read the files
 //! that a crash leaves.
-use super::mirror::is_log;
+use crate::{world::nemesis::names_damage, world::wal::is_log};
 use detcd_runtime_sim::{Slot, World, observer};
 
 /// The error of a failed disk. A full disk has another one, and is no reason to halt.
 const EXCUSE: &str = "input/output error";
-
-/// Whether `why` names a file that the member's disk damaged.
-pub fn names_damage(world: &World, member: Slot, why: &str) -> bool {
-    world.disk(member).damaged().any(|name| why.contains(name.rsplit('/').next().unwrap_or(name)))
-}
 
 pub struct HaltsWithReason {
     /// Whether the log was damaged at each member's boot.

@@ -1,10 +1,10 @@
 //! Durability: a member writes its votes and entries to disk before it tells others of them, and entries on a majority
 //! of disks stay (Raft paper, sections 5.3 and 5.4, and figure 2).
-use super::{
-    mirror::{EntryHash, FOLDER, Log, Record, hash, is_log, records},
-    unsynced::unsynced,
+use super::unsynced::unsynced;
+use crate::{
+    world::membership_log::Roster,
+    world::wal::{EntryHash, FOLDER, Log, Record, hash, is_log, records},
 };
-use crate::check::checkers::Roster;
 use bytes::Bytes;
 use detcd_core::MemberId;
 use detcd_proto::raftpb::{Entry, EntryType, HardState, Message, MessageType};

@@ -1,5 +1,5 @@
 //! The part of a member's log that its disk does not have yet, for the texts of violations.
-use super::mirror::FOLDER;
+use crate::world::wal::FOLDER;
 use detcd_runtime_sim::disk::Platter;
 use std::collections::BTreeMap;
 

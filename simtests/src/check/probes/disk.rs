@@ -1,5 +1,5 @@
 //! Events of processes and disks.
-use crate::check::invariants::{CHECKPOINTS, FOLDER, Record, records};
+use crate::world::wal::{CHECKPOINTS, FOLDER, Record, records};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{Slot, World, disk::SECTOR};
 

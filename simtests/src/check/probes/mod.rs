@@ -9,7 +9,7 @@ mod wire;
 
 pub use clients::{answered, renewed, reply_heard};
 
-use crate::check::invariants::is_log;
+use crate::world::wal::is_log;
 use detcd_runtime_sim::observer;
 
 pub struct Probes {

@@ -1,5 +1,5 @@
 use super::{Lease, Model, backend::Backend};
-use crate::check::invariants::{Record, records};
+use crate::world::wal::{Record, records};
 use bytes::Bytes;
 use detcd_proto::{
     Message as _,

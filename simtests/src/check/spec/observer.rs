@@ -1,6 +1,6 @@
 //! Follows the members of a run.
 use super::{CHECKER, Log, Server, Unmet, explain, messages::leaves, next::Next};
-use crate::{check::checkers::Roster, check::invariants::LOST_CHECKPOINTS};
+use crate::{check::invariants::LOST_CHECKPOINTS, world::membership_log::Roster};
 use detcd_core::{
     MemberId,
     raft::trace::{Point, Step},

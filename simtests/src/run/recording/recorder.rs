@@ -5,10 +5,10 @@ use super::{
 };
 use crate::{
     check::checkers::{self, Seen, Stream, Watched},
-    check::invariants::{FOLDER, Record, is_log, records},
     check::spec::StepRecorder,
     run::actors::FIRST_WATCHER,
     world::client::{Short, ShortOutcome},
+    world::wal::{FOLDER, Record, is_log, records},
 };
 use detcd_driver::recorder::{MemorySink, Recording as LifeRecording};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};

@@ -7,6 +7,7 @@
 use super::{Client, Ended};
 use crate::{
     check::checkers::{Granted, Turns},
+    plan::clients::Contest,
     world::workload::Workload,
 };
 use detcd_core::ClientError;
@@ -16,9 +17,7 @@ use detcd_jepsen_like::history::{
 };
 use detcd_proto::{v3electionpb as election, v3lockpb as lock};
 use detcd_runtime_sim::{Sender, Sim, oneshot};
-use serde::{Deserialize, Serialize};
 use std::{
-    fmt,
     future::{Future, poll_fn},
     pin::pin,
     task::Poll,
@@ -31,25 +30,6 @@ const PREFIX_END: &[u8] = b"turn0";
 pub(super) const NAME: &[u8] = b"turn";
 /// A key that only the holder of the lock writes to.
 pub const GUARDED: &[u8] = b"guarded";
-
-/// The work of a client during its turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Contest {
-    /// It writes to a shared key.
-    Lock,
-    /// It proclaims a value in its own key.
-    Election,
-}
-
-impl fmt::Display for Contest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Contest::Lock => "a lock",
-            Contest::Election => "an election",
-        })
-    }
-}
 
 pub struct LockClient {
     pub client: Client,

@@ -11,6 +11,7 @@ pub(crate) use texts::{Short, ShortOutcome};
 use crate::{
     check::checkers::{Answered, Asked, Chronicle, Leases, Permits, read_clocks, unheard_until},
     check::probes,
+    plan::clients::ClientSettings,
     world::cluster::Cluster,
     world::workload::{Step, Workload},
 };
@@ -21,63 +22,8 @@ use detcd_jepsen_like::history::{
     messages,
 };
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{
-    Concern, Event, Happening, Latency, Rng, Sender, Sim, Slot, World, WorldHandle, oneshot,
-};
-use serde::{Deserialize, Serialize};
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
-
-/// How clients behave, and their links to members.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientSettings {
-    pub link: Latency,
-    /// Thousandths of the requests, and of the responses, that are lost.
-    pub loss_permille: u64,
-    #[serde(rename = "patience_ns")]
-    pub timeout_ns: u64,
-    /// The time between a response and the next request.
-    pub think: Latency,
-    /// Thousandths of the failures after which a client stays with the same member.
-    #[serde(rename = "loyalty_permille")]
-    pub stay_permille: u64,
-    /// The maximum clock error of a client, in thousandths. It affects timeouts and think times.
-    #[serde(default)]
-    pub speed_spread_permille: u64,
-}
-
-impl ClientSettings {
-    /// Scales durations by a client clock with a random speed.
-    fn by_own_clock(mut self, rng: &mut Rng) -> ClientSettings {
-        let spread = self.speed_spread_permille.min(900);
-        if spread > 0 {
-            let speed = 1_000 - spread + rng.below(2 * spread + 1);
-            let scale = |ns: u64| ns.saturating_mul(1_000) / speed;
-            self.timeout_ns = scale(self.timeout_ns);
-            self.think.floor_ns = scale(self.think.floor_ns);
-            self.think.spread_ns = scale(self.think.spread_ns);
-        }
-        self
-    }
-}
-
-impl fmt::Display for ClientSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "links {}, {} in 1000 lost; give up after {} ms, pause for {}, {} in 1000 stay after a failure, clocks up \
-             to {} in 1000 off",
-            self.link,
-            self.loss_permille,
-            self.timeout_ns / 1_000_000,
-            self.think,
-            self.stay_permille,
-            self.speed_spread_permille
-        )
-    }
-}
+use detcd_runtime_sim::{Concern, Event, Happening, Rng, Sender, Sim, Slot, World, WorldHandle, oneshot};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The history of all clients. Its clock counts events, so no two have the same time.
 #[derive(Clone, Default)]

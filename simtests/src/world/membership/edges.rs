@@ -1,43 +1,14 @@
 //! Membership changes at the limits: too many, too early or all at once, and the loss of all members but one.
-use super::{MembershipChange, Operator, Step, pick};
+use super::{Operator, pick};
 use crate::{
-    check::checkers::{Acknowledged, Listed},
     world::client::Client,
+    world::membership_log::{Acknowledged, Listed},
 };
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Rng, Sim};
+use detcd_runtime_sim::Sim;
 use std::sync::{Arc, Mutex, PoisonError};
-
-pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
-    let mut steps = vec![MembershipChange::Add { learner: rng.coin() }];
-    for _ in 0..rng.between(1, 7) {
-        steps.push(match rng.weighted(&[3, 3, 3, 1, 2, 2, 1, 1, 3, 2, 2, 1, 2]) {
-            0 => MembershipChange::Add { learner: false },
-            1 => MembershipChange::Add { learner: true },
-            2 => MembershipChange::Promote,
-            3 => MembershipChange::PromoteUnstarted,
-            4 => MembershipChange::Remove { leader: rng.coin() },
-            5 => MembershipChange::Replace { leader: rng.coin() },
-            6 => MembershipChange::Rejoin,
-            7 => MembershipChange::Zombie,
-            8 => MembershipChange::TooManyLearners,
-            9 => MembershipChange::SameUrls,
-            10 => MembershipChange::RemoveAll,
-            11 => MembershipChange::RemoveDead,
-            _ => MembershipChange::LoseOthers,
-        });
-    }
-    if steps.contains(&MembershipChange::LoseOthers) {
-        steps.push(MembershipChange::Add { learner: rng.coin() });
-        steps.push(MembershipChange::Add { learner: rng.coin() });
-    }
-    let mut times: Vec<u64> = steps.iter().map(|_| rng.below(storm_ns)).collect();
-    times.sort_unstable();
-    let step = |(at_ns, membership_change)| Step { at_ns, membership_change, choice: rng.u64() };
-    times.into_iter().zip(steps).map(step).collect()
-}
 
 /// One of several requests that are sent at the same time.
 #[derive(Clone, Debug)]

@@ -3,129 +3,66 @@
 //!
 //! The damage always hits the data of an entry that is not the last record of its segment. etcd's format protects
 //! neither a record's type nor its length, and a damaged last record cannot be told from a torn write.
-use super::{FaultKind, Injector};
-use crate::check::invariants::{CHECKPOINTS, FOLDER, entry_data, read};
+use crate::world::wal::{CHECKPOINTS, FOLDER, entry_data, read};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{
-    Rng, Slot, World,
+    Slot, World,
     disk::{Platter, SECTOR},
 };
-use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, ops::Range};
+use std::{collections::BTreeSet, ops::Range};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BitRot {
-    member: Slot,
-    /// Picks a bit among those on disk at that time.
-    place: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Misdirected {
-    member: Slot,
-    /// Picks a place among those on disk at that time.
-    place: u64,
-}
-
-impl fmt::Display for BitRot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.member + 1)
+pub fn rot_log(world: &mut World, member: Slot, place: u64) {
+    let Some(target) = target(world.disk(member), place) else { return };
+    let data = &target.entries[(place / 7919) as usize % target.entries.len()];
+    let at = data.start + (place / 104_729) as usize % data.len();
+    let byte = target.bytes[at] ^ 1 << (place % 8);
+    if world.disk_mut(member).damage(&target.name, at, &[byte]) {
+        world.count("disk: bit flipped");
     }
 }
 
-impl fmt::Display for Misdirected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.member + 1)
+pub fn misdirect_write(world: &mut World, member: Slot, place: u64) {
+    let Some(target) = target(world.disk(member), place) else { return };
+    let data = &target.entries[(place / 7919) as usize % target.entries.len()];
+    let last = &target.bytes[target.end..];
+    let len = last.len().min(target.end - data.start);
+    let mut hit = target.bytes.clone();
+    hit[data.start..][..len].copy_from_slice(&last[..len]);
+    let sectors = hit.chunks(SECTOR).take(data.end.div_ceil(SECTOR)).skip(data.start / SECTOR);
+    if sectors.into_iter().any(|sector| sector.iter().all(|byte| *byte == 0)) {
+        // The last record has a hole from a power loss, and would make the entry look like a torn write.
+        return;
+    }
+    if world.disk_mut(member).damage(&target.name, data.start, &last[..len]) {
+        world.count("disk: write misdirected");
     }
 }
 
-pub fn rot(rng: &mut Rng, member: Slot) -> FaultKind {
-    FaultKind::BitRot(BitRot { member, place: rng.u64() >> 1 })
-}
-
-pub fn misdirected(rng: &mut Rng, member: Slot) -> FaultKind {
-    FaultKind::Misdirected(Misdirected { member, place: rng.u64() >> 1 })
-}
-
-/// A bit flips in the newest checkpoint. The member must recover without losing data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImageRot {
-    member: Slot,
-    /// Picks a bit among those on disk at that time.
-    place: u64,
-}
-
-impl fmt::Display for ImageRot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.member + 1)
+pub fn rot_newest_checkpoint(world: &mut World, member: Slot, place: u64) {
+    let disk = world.disk(member);
+    let files = checkpoints(disk);
+    let image = files.iter().rfind(|(name, bytes)| name.ends_with(".db") && !bytes.is_empty());
+    let Some((image, _)) = image else { return };
+    // Hits the image, or the checksums beside it.
+    let sums = format!("{image}.sums");
+    let of_sums = place.is_multiple_of(8);
+    if !has_another_start(disk) {
+        // A member whose only checkpoint came from its leader would have to start empty.
+        return;
     }
+    let Some((name, bytes)) =
+        files.iter().find(|(name, _)| *name == if of_sums { sums.as_str() } else { image.as_str() })
+    else {
+        return;
+    };
+    flip(world, member, (name, bytes), place / 104_729, place / 8);
 }
 
-pub fn image_rot(rng: &mut Rng, member: Slot) -> FaultKind {
-    FaultKind::ImageRot(ImageRot { member, place: rng.u64() >> 1 })
-}
-
-impl Injector for ImageRot {
-    fn name(&self) -> &'static str {
-        "bit rot in a checkpoint"
+pub fn rot_every_checkpoint(world: &mut World, member: Slot, place: u64) {
+    let files = checkpoints(world.disk(member));
+    for (name, bytes) in files.iter().filter(|(name, _)| name.ends_with(".db")) {
+        flip(world, member, (name, bytes), place / 8, place);
     }
-    fn members(&self) -> Vec<Slot> {
-        vec![self.member]
-    }
-    fn begin(&self, world: &mut World, _: u64) {
-        let disk = world.disk(self.member);
-        let files = checkpoints(disk);
-        let image = files.iter().rfind(|(name, bytes)| name.ends_with(".db") && !bytes.is_empty());
-        let Some((image, _)) = image else { return };
-        // Hits the image, or the checksums beside it.
-        let sums = format!("{image}.sums");
-        let of_sums = self.place.is_multiple_of(8);
-        if !has_another_start(disk) {
-            // A member whose only checkpoint came from its leader would have to start empty.
-            return;
-        }
-        let Some((name, bytes)) =
-            files.iter().find(|(name, _)| *name == if of_sums { sums.as_str() } else { image.as_str() })
-        else {
-            return;
-        };
-        flip(world, self.member, (name, bytes), self.place / 104_729, self.place / 8);
-    }
-    fn end(&self, _: &mut World) {}
-}
-
-/// A bit flips in every checkpoint of a member, which must fetch from the others what its log no longer has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImagesRot {
-    member: Slot,
-    /// Picks a bit among those on disk at that time.
-    place: u64,
-}
-
-impl fmt::Display for ImagesRot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.member + 1)
-    }
-}
-
-pub fn images_rot(rng: &mut Rng, member: Slot) -> FaultKind {
-    FaultKind::ImagesRot(ImagesRot { member, place: rng.u64() >> 1 })
-}
-
-impl Injector for ImagesRot {
-    fn name(&self) -> &'static str {
-        "bit rot in every checkpoint"
-    }
-    fn members(&self) -> Vec<Slot> {
-        vec![self.member]
-    }
-    fn begin(&self, world: &mut World, _: u64) {
-        let files = checkpoints(world.disk(self.member));
-        for (name, bytes) in files.iter().filter(|(name, _)| name.ends_with(".db")) {
-            flip(world, self.member, (name, bytes), self.place / 8, self.place);
-        }
-    }
-    fn end(&self, _: &mut World) {}
 }
 
 /// Durable files of checkpoints, by name.
@@ -181,50 +118,4 @@ fn target(disk: &Platter, place: u64) -> Option<Target> {
     // Independent of the position within the segment.
     let at = (place % 7919) as usize % targets.len();
     Some(targets.swap_remove(at))
-}
-
-impl Injector for BitRot {
-    fn name(&self) -> &'static str {
-        "bit rot"
-    }
-    fn members(&self) -> Vec<Slot> {
-        vec![self.member]
-    }
-    fn begin(&self, world: &mut World, _: u64) {
-        let Some(target) = target(world.disk(self.member), self.place) else { return };
-        let data = &target.entries[(self.place / 7919) as usize % target.entries.len()];
-        let at = data.start + (self.place / 104_729) as usize % data.len();
-        let byte = target.bytes[at] ^ 1 << (self.place % 8);
-        if world.disk_mut(self.member).damage(&target.name, at, &[byte]) {
-            world.count("disk: bit flipped");
-        }
-    }
-    fn end(&self, _: &mut World) {}
-}
-
-impl Injector for Misdirected {
-    fn name(&self) -> &'static str {
-        "misdirected write"
-    }
-    fn members(&self) -> Vec<Slot> {
-        vec![self.member]
-    }
-    /// Writes the last record a second time, over an older entry.
-    fn begin(&self, world: &mut World, _: u64) {
-        let Some(target) = target(world.disk(self.member), self.place) else { return };
-        let data = &target.entries[(self.place / 7919) as usize % target.entries.len()];
-        let last = &target.bytes[target.end..];
-        let len = last.len().min(target.end - data.start);
-        let mut hit = target.bytes.clone();
-        hit[data.start..][..len].copy_from_slice(&last[..len]);
-        let sectors = hit.chunks(SECTOR).take(data.end.div_ceil(SECTOR)).skip(data.start / SECTOR);
-        if sectors.into_iter().any(|sector| sector.iter().all(|byte| *byte == 0)) {
-            // The last record has a hole from a power loss, and would make the entry look like a torn write.
-            return;
-        }
-        if world.disk_mut(self.member).damage(&target.name, data.start, &last[..len]) {
-            world.count("disk: write misdirected");
-        }
-    }
-    fn end(&self, _: &mut World) {}
 }

@@ -1,5 +1,4 @@
 //! Restarts members that halted, as an init system would.
-use crate::check::invariants::names_damage;
 use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
 
 pub struct Supervisor {
@@ -28,4 +27,9 @@ observer! {
     impl Observer for Supervisor (&mut self, world) {
         Halted { member, why } => { self.halted(member, why, world) }
     }
+}
+
+/// Whether `why` names a file that the member's disk damaged.
+pub fn names_damage(world: &World, member: Slot, why: &str) -> bool {
+    world.disk(member).damaged().any(|name| why.contains(name.rsplit('/').next().unwrap_or(name)))
 }

@@ -1,6 +1,7 @@
 //! Requests with every field of the KV API: ranges with options, puts that keep a value or a lease, deletes of any
 //! interval, and transactions inside each other.
-use super::{Mix, Workload};
+use super::Workload;
+use crate::plan::keys::{self, interval};
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, SortOrder,
     SortTarget, TxnRequest,
@@ -13,38 +14,6 @@ const DEPTH_MAX: u64 = 3;
 
 /// Clients refer to revisions about this far back.
 const RECENT: u64 = 30;
-
-/// The `key` and `range_end` of an interval with at least one of the workload's keys: a single key, all from a key on,
-/// a prefix, all up to a key, or a part of the middle.
-pub fn interval(rng: &mut Rng, keys: u64) -> (Vec<u8>, Vec<u8>) {
-    let first = rng.below(keys);
-    let end = first + 1 + rng.below(keys - first);
-    let (key, range_end) = match rng.weighted(&[2, 2, 1, 1, 4]) {
-        0 => (Workload::key(first), Vec::new()),
-        1 => (Workload::key(first), vec![0]),
-        2 => (b"k".to_vec(), b"l".to_vec()),
-        3 => (b"k".to_vec(), Workload::key(end)),
-        _ => (Workload::key(first), Workload::key(end)),
-    };
-    // k10 is before k9.
-    let is_empty = !range_end.is_empty() && range_end != [0] && range_end <= key;
-    if is_empty { (key, Vec::new()) } else { (key, range_end) }
-}
-
-impl Mix {
-    /// Draws the weights of the operations in this file.
-    pub fn draw_api(&mut self, rng: &mut Rng) {
-        let mut weight = |low: u64, high: u64, out_permille: u64| {
-            let out = rng.permille(out_permille);
-            let drawn = rng.between(low, high);
-            if out { 0 } else { drawn }
-        };
-        self.query = weight(2, 20, 300);
-        self.update = weight(1, 10, 500);
-        self.delete_interval = weight(1, 3, 600);
-        self.nested = weight(2, 25, 300);
-    }
-}
 
 impl Workload {
     fn recent(&self, rng: &mut Rng) -> i64 {
@@ -118,12 +87,12 @@ impl Workload {
         let mut first = keys.start;
         while first < keys.end && branch.len() < 4 {
             let end = first + 1 + rng.below(keys.end - first);
-            let key = Workload::key(first);
+            let key = keys::key(first);
             branch.push(match rng.weighted(&[4, 1, 3, if depth > 0 { 5 } else { 0 }]) {
                 0 => Request::Put(self.any_put(rng, key, 30)),
                 1 => Request::Delete(DeleteRequest {
                     key,
-                    range_end: if end == first + 1 { Vec::new() } else { Workload::key(end) },
+                    range_end: if end == first + 1 { Vec::new() } else { keys::key(end) },
                     prev_kv: rng.coin(),
                 }),
                 2 => Request::Range(self.query(rng)),

@@ -2,130 +2,15 @@
 //! identifies the write it saw.
 mod api;
 
-pub use api::interval;
+pub use crate::plan::mix::Mix;
 
+use crate::plan::keys::{self, push_number};
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, Response,
     TxnRequest,
 };
 use detcd_runtime_sim::Rng;
-use serde::{Deserialize, Serialize};
-use std::{collections::VecDeque, fmt};
-
-/// The weight of each kind of operation.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mix {
-    pub put: u64,
-    pub get: u64,
-    pub serializable_get: u64,
-    pub range: u64,
-    pub delete: u64,
-    pub delete_range: u64,
-    /// Puts if the key has not changed since this client last saw it.
-    pub compare_and_put: u64,
-    /// Reads, puts and deletes in one transaction.
-    pub transfer: u64,
-    /// Reads an old revision.
-    pub old_get: u64,
-    pub compact: u64,
-    pub batch: u64,
-    /// A put and a read of an old revision in one transaction, near the last compaction.
-    pub old_transaction: u64,
-    pub lease: u64,
-    /// Reads any interval, in any order, with filters and a limit.
-    #[serde(default)]
-    pub query: u64,
-    /// Puts that may keep the value or the lease of their key.
-    #[serde(default)]
-    pub update: u64,
-    #[serde(default)]
-    pub delete_interval: u64,
-    /// Transactions inside each other, with comparisons of every kind.
-    #[serde(default)]
-    pub nested: u64,
-}
-
-impl fmt::Display for Mix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kinds = [
-            ("put", self.put),
-            ("get", self.get),
-            ("serializable get", self.serializable_get),
-            ("range", self.range),
-            ("delete", self.delete),
-            ("delete range", self.delete_range),
-            ("compare and put", self.compare_and_put),
-            ("transfer", self.transfer),
-            ("old get", self.old_get),
-            ("compact", self.compact),
-            ("batch", self.batch),
-            ("old transaction", self.old_transaction),
-            ("lease", self.lease),
-            ("query", self.query),
-            ("update", self.update),
-            ("delete interval", self.delete_interval),
-            ("nested", self.nested),
-        ];
-        let mut between = "";
-        for (kind, weight) in kinds.into_iter().filter(|&(_, weight)| weight > 0) {
-            write!(f, "{between}{kind} {weight}")?;
-            between = ", ";
-        }
-        Ok(())
-    }
-}
-
-impl Mix {
-    pub fn only_puts_and_gets(&self) -> Mix {
-        Mix {
-            put: self.put.max(1),
-            get: self.get.max(1),
-            serializable_get: 0,
-            range: 0,
-            delete: 0,
-            delete_range: 0,
-            compare_and_put: 0,
-            transfer: 0,
-            old_get: 0,
-            compact: 0,
-            batch: 0,
-            old_transaction: 0,
-            lease: 0,
-            query: 0,
-            update: 0,
-            delete_interval: 0,
-            nested: 0,
-        }
-    }
-
-    /// Leaves out some kinds: a run that does one thing often finds bugs that a balanced one does not.
-    pub fn draw(rng: &mut Rng) -> Mix {
-        let mut weight = |low: u64, high: u64, out_permille: u64| {
-            let out = rng.permille(out_permille);
-            let drawn = rng.between(low, high);
-            if out { 0 } else { drawn }
-        };
-        Mix {
-            put: weight(10, 60, 0),
-            get: weight(10, 60, 50),
-            serializable_get: weight(1, 10, 400),
-            range: weight(1, 10, 300),
-            delete: weight(1, 15, 300),
-            delete_range: weight(1, 3, 600),
-            compare_and_put: weight(1, 30, 300),
-            transfer: weight(1, 10, 500),
-            old_get: weight(1, 6, 500),
-            compact: weight(1, 4, 600),
-            batch: weight(1, 8, 600),
-            old_transaction: weight(1, 8, 600),
-            lease: weight(1, 20, 500),
-            query: 0,
-            update: 0,
-            delete_interval: 0,
-            nested: 0,
-        }
-    }
-}
+use std::collections::VecDeque;
 
 #[derive(Clone, Debug)]
 pub enum Step {
@@ -152,14 +37,6 @@ struct Held {
     id: i64,
     /// Otherwise it expires.
     is_renewed: bool,
-}
-
-/// Appends a number in decimal. Clients name keys and values all the time, and `format!` costs several times as much.
-fn push_number(text: &mut Vec<u8>, number: u64) {
-    if number >= 10 {
-        push_number(text, number / 10);
-    }
-    text.push(b'0' + (number % 10) as u8);
 }
 
 /// One client's source of requests.
@@ -204,13 +81,6 @@ impl Workload {
         }
     }
 
-    pub fn key(number: u64) -> Vec<u8> {
-        let mut key = Vec::with_capacity(8);
-        key.push(b'k');
-        push_number(&mut key, number);
-        key
-    }
-
     /// Every key of every workload.
     pub fn all_keys() -> RangeRequest {
         RangeRequest { key: b"k".to_vec(), range_end: b"l".to_vec(), ..RangeRequest::default() }
@@ -244,24 +114,8 @@ impl Workload {
         if let Some(request) = self.script.pop_front() {
             return Step::Ask(request);
         }
-        let mix = &self.mix;
-        let others = mix.put
-            + mix.get
-            + mix.serializable_get
-            + mix.range
-            + mix.delete
-            + mix.delete_range
-            + mix.compare_and_put
-            + mix.transfer
-            + mix.old_get
-            + mix.compact
-            + mix.batch
-            + mix.old_transaction
-            + mix.query
-            + mix.update
-            + mix.delete_interval
-            + mix.nested;
-        match rng.weighted(&[others, mix.lease]) {
+        let others = self.mix.kv_weights().iter().sum();
+        match rng.weighted(&[others, self.mix.lease]) {
             0 => Step::Ask(self.next_request(rng)),
             _ => self.next_of_leases(rng),
         }
@@ -289,11 +143,11 @@ impl Workload {
         match rng.weighted(&[20, 30, 25, 8, 8, 8, 1]) {
             0 => self.grant(rng),
             1 => {
-                let key = Workload::key(rng.below(self.keys));
+                let key = keys::key(rng.below(self.keys));
                 Step::Ask(self.put_under(rng, key, lease))
             }
             2 if is_renewed => Step::KeepAlive(lease),
-            2 => Step::Ask(Request::get(Workload::key(rng.below(self.keys)))),
+            2 => Step::Ask(Request::get(keys::key(rng.below(self.keys)))),
             3 => {
                 self.lost(lease);
                 let request = Request::LeaseRevoke { id: lease };
@@ -302,7 +156,7 @@ impl Workload {
             4 => {
                 // Moves a key from one lease to another, and may revoke the first.
                 let other = self.leases[rng.index(self.leases.len())].id;
-                let key = Workload::key(rng.below(self.keys));
+                let key = keys::key(rng.below(self.keys));
                 let first = self.put_under(rng, key.clone(), lease);
                 let under = if rng.permille(200) { 0 } else { other };
                 let second = self.put_under(rng, key.clone(), under);
@@ -316,7 +170,7 @@ impl Workload {
             }
             5 => {
                 for number in 0..self.keys.min(4) {
-                    let put = self.put_under(rng, Workload::key(number), lease);
+                    let put = self.put_under(rng, keys::key(number), lease);
                     self.script.push_back(put);
                 }
                 Step::Ask(self.script.pop_front().expect("there is at least one key"))
@@ -333,27 +187,9 @@ impl Workload {
     }
 
     fn next_request(&mut self, rng: &mut Rng) -> Request {
-        let mix = &self.mix;
-        let kind = rng.weighted(&[
-            mix.put,
-            mix.get,
-            mix.serializable_get,
-            mix.range,
-            mix.delete,
-            mix.delete_range,
-            mix.compare_and_put,
-            mix.transfer,
-            mix.old_get,
-            mix.compact,
-            mix.batch,
-            mix.old_transaction,
-            mix.query,
-            mix.update,
-            mix.delete_interval,
-            mix.nested,
-        ]);
+        let kind = rng.weighted(&self.mix.kv_weights());
         let number = rng.below(self.keys);
-        let key = Workload::key(number);
+        let key = keys::key(number);
         match kind {
             0 => Request::Put(PutRequest {
                 key,
@@ -381,7 +217,7 @@ impl Workload {
                 failure: vec![Request::get(key)],
             }),
             7 => {
-                let other = Workload::key((number + 1) % self.keys.max(2));
+                let other = keys::key((number + 1) % self.keys.max(2));
                 Request::Txn(TxnRequest {
                     compares: Vec::new(),
                     success: vec![
@@ -432,12 +268,12 @@ impl Workload {
         let mut success = Vec::new();
         for number in 0..self.keys {
             if rng.permille(700) {
-                success.push(Request::put(Workload::key(number), self.value(rng)));
+                success.push(Request::put(keys::key(number), self.value(rng)));
             }
         }
         if rng.permille(300) {
             // An open-ended range is not covered by the rule that a transaction changes no key twice.
-            let key = Workload::key(rng.below(self.keys));
+            let key = keys::key(rng.below(self.keys));
             success.push(Request::Delete(DeleteRequest { key, range_end: vec![0], prev_kv: rng.coin() }));
         }
         Request::Txn(TxnRequest { compares: Vec::new(), success, failure: Vec::new() })

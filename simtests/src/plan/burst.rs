@@ -1,0 +1,31 @@
+//! The burst of requests with which the pace of a healed cluster is measured.
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The requests sent at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Burst {
+    /// 0: the pace is not checked.
+    pub requests: u64,
+    pub value_bytes: u64,
+}
+
+impl fmt::Display for Burst {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} writes of {} bytes at once, then as many reads", self.requests, self.value_bytes)
+    }
+}
+
+/// The size of a put beyond its value: names of fields, key, header, and the entry around it.
+pub const PUT_BYTES: u64 = 64;
+
+impl Burst {
+    pub fn request_bytes(self) -> u64 {
+        self.value_bytes + PUT_BYTES
+    }
+
+    /// The number of messages or writes, if none may have more bytes than that.
+    pub fn parts(self, limit: u64) -> u64 {
+        self.requests.div_ceil((limit / self.request_bytes()).max(1))
+    }
+}

@@ -1,0 +1,43 @@
+//! Draws the burst of requests at the end of a run.
+use crate::plan::{
+    Plan, UNBOUNDED_BYTES,
+    burst::{Burst, PUT_BYTES},
+    faults::PermanentFailures,
+};
+use detcd_core::Limits;
+use detcd_runtime_sim::{Concern, Rng};
+
+/// Several times as many as a burst has requests.
+const ROOM: usize = 500;
+
+/// Only for clusters that end the run complete: lost members, membership changes and full quotas have a pace of
+/// their own.
+pub fn draw(plan: &mut Plan) -> Burst {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 40);
+    let settings = &mut plan.settings;
+    let is_complete = plan.permanent == PermanentFailures::default() && settings.spares == 0;
+    if !is_complete || settings.quota_bytes > 0 {
+        return Burst::default();
+    }
+    if rng.permille(150) {
+        // A window that shrinks shows only if the burst fills it several times, and nothing else is narrower.
+        (settings.max_message_bytes, settings.max_inflight_messages) = (300, 16);
+        settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
+        settings.snapshot_catchup_entries = settings.snapshot_catchup_entries.max(1_000);
+        settings.limits = Limits::default();
+    }
+    let Limits { inbox, requests_waiting, apply_gap, .. } = settings.limits;
+    if inbox.min(requests_waiting).min(apply_gap) < ROOM {
+        // Requests would be rejected, and messages of peers lost.
+        return Burst::default();
+    }
+    // Most bursts need a message for each request, which fills a small window.
+    let full = (settings.max_message_bytes as u64).clamp(PUT_BYTES + 10, 4_096) - PUT_BYTES;
+    let value_bytes = if rng.coin() || settings.max_inflight_messages <= 16 { full } else { 10 };
+    // More would be rejected.
+    let most = settings.max_uncommitted_bytes / 2 / (value_bytes + PUT_BYTES);
+    let requests = most.min(*rng.pick(&[16, 64, 64]));
+    // A follower that lags behind a truncated log needs a snapshot, which takes its time.
+    let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) > 4 * requests;
+    if keeps_log && requests > 1 { Burst { requests, value_bytes } } else { Burst::default() }
+}

@@ -1,0 +1,257 @@
+//! Makes the data directories with which a restored or imported cluster begins.
+//!
+//! Backend files, logs and snapshots come from the functions that `etcdutl` calls, in the same order, so a run starts
+//! with the same bytes that users start with.
+mod past;
+
+use self::past::{DISKS, Life};
+use crate::plan::origin::{Origin, Past};
+use detcd_core::{
+    ClusterId, Config, KeyRange, Member, MemberId, SeededBugs, View,
+    checkpoint::{Image, Loaded, Loader, LogPosition, MemberFiles, adopt, new_cluster, snap},
+    state::founding_entries,
+    wal::{Reader, Replayed, Writer},
+};
+use detcd_jepsen_like::history::{KeyValue, Outcome, Request, messages};
+use detcd_proto::{
+    etcdserverpb::Metadata,
+    raftpb::{ConfState, Entry, HardState, Snapshot},
+    walpb,
+};
+use detcd_runtime_sim::{Concern, Rng, Slot, World};
+
+/// The initial data of a cluster.
+pub struct Beginning {
+    /// Names and contents of the files of each founder.
+    disks: Vec<Vec<(String, Vec<u8>)>>,
+    /// Committed entries, from index 1.
+    pub entries: Vec<Entry>,
+    /// The state after `entries`, if these do not determine it.
+    pub view: Option<View>,
+    /// The state that every member has at least reached.
+    pub initial: Initial,
+    /// Earlier requests that some members have not applied, with their outcomes.
+    pub pending: Vec<(Request, Outcome)>,
+}
+
+/// The store before the first operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Initial {
+    pub revision: i64,
+    /// Everything below was compacted; 0 if nothing was.
+    pub compacted: i64,
+    pub pairs: Vec<KeyValue>,
+}
+
+impl Default for Initial {
+    fn default() -> Initial {
+        Initial { revision: 1, compacted: 0, pairs: Vec::new() }
+    }
+}
+
+impl Beginning {
+    /// The disks of `founders` and the state on them; None for a new cluster.
+    pub fn of(origin: Origin, founders: &[Member], config: &Config) -> Option<Beginning> {
+        match origin {
+            Origin::New => None,
+            Origin::Restored { past, skip } => Some(restored(past, skip, founders, config)),
+            Origin::Imported { past } => Some(imported(past, founders, config)),
+        }
+    }
+
+    /// The backend file of a restored snapshot. Its content is not in the log.
+    pub fn backend(&self) -> Option<&[u8]> {
+        let files = self.disks.first().filter(|_| self.view.is_some())?;
+        let (_, file) = files.iter().find(|(path, _)| path.ends_with(snap::BACKEND))?;
+        Some(file)
+    }
+
+    /// Writes durable files to the founders' disks.
+    pub fn write(&self, world: &mut World) {
+        for (slot, files) in self.disks.iter().enumerate() {
+            write(world, slot, files);
+        }
+    }
+}
+
+fn write(world: &mut World, slot: Slot, files: &[(String, Vec<u8>)]) {
+    let disk = world.disk_mut(slot);
+    for (name, bytes) in files {
+        let file = disk.open(name);
+        disk.append(file, bytes.clone().into());
+        disk.appended(file);
+        disk.sync(file);
+    }
+    for folder in [snap::FOLDER, "member/wal", "member", ""] {
+        disk.sync_dir(folder);
+    }
+}
+
+fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
+    let MemberFiles { view, log_position, segment: (segment, log), snap: (name, small), .. } = founding;
+    vec![
+        (format!("{}/{}", snap::FOLDER, snap::BACKEND), image(view, &log_position)),
+        (format!("{}/{name}", snap::FOLDER), small),
+        (format!("member/wal/{}", segment.file_name()), log.to_vec()),
+    ]
+}
+
+fn image(view: View, log_position: &LogPosition) -> Vec<u8> {
+    let (mut image, mut bytes) = (Image::new(view, log_position), Vec::new());
+    while image.next(1 << 20, &mut bytes) {}
+    bytes
+}
+
+fn load(file: &[u8]) -> Loaded {
+    let mut loader = Loader::new(file.len() as u64, SeededBugs::NONE);
+    while let Some((offset, len)) = loader.wants() {
+        let rest = file.get(offset as usize..).unwrap_or_default();
+        loader.give(&rest[..len.min(rest.len())]).expect("a file of our own");
+    }
+    loader.finish().expect("a file of our own")
+}
+
+fn conf_state(members: &[Member]) -> ConfState {
+    let mut voters: Vec<u64> = members.iter().map(|member| member.id.0).collect();
+    voters.sort_unstable();
+    ConfState { voters, ..ConfState::default() }
+}
+
+fn initial(view: &View) -> Initial {
+    let pairs = view.keyspace.range(&KeyRange::all(), 0).map(|record| messages::key_value(record.to_kv()));
+    Initial {
+        revision: view.keyspace.revision(),
+        compacted: view.keyspace.compact_revision(),
+        pairs: pairs.collect(),
+    }
+}
+
+fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config) -> Beginning {
+    let others: Vec<Member> = (0..past.members)
+        .map(|number| {
+            let peer_urls = vec![format!("http://old{number}:2380")];
+            Member {
+                id: MemberId::of_bootstrap(&peer_urls, "old"),
+                name: format!("old{number}"),
+                peer_urls,
+                client_urls: vec![format!("http://old{number}:2379")],
+                is_learner: false,
+            }
+        })
+        .collect();
+    let life = past.live(&others, config);
+    let view = life.state_at(life.last_index(), config).view();
+    let (index, conf_state) = (life.last_index(), conf_state(&others));
+    let snapshot = image(view.clone(), &LogPosition { index, term: life.term_at(index), conf_state });
+
+    let members: Vec<Member> =
+        founders.iter().map(|member| Member { client_urls: Vec::new(), ..member.clone() }).collect();
+    let founding = |me: &Member| {
+        new_cluster(load(&snapshot), members.clone(), me.id, skip).expect("there are revisions left to skip")
+    };
+    // The tool changes only these parts.
+    let founded = founding(&founders[0]).view;
+    let View { members: named, removed, keyspace, .. } = founded;
+    let mut initial = initial(&view);
+    if let Some(skip) = skip {
+        initial.revision += skip;
+        initial.compacted = initial.revision;
+    }
+    Beginning {
+        disks: founders.iter().map(|me| directory(founding(me))).collect(),
+        entries: founding_entries(&members),
+        view: Some(View { members: named, removed, keyspace, ..view }),
+        initial,
+        pending: Vec::new(),
+    }
+}
+
+/// Imports the directories of members that stopped at different positions of the log.
+fn imported(past: Past, founders: &[Member], config: &Config) -> Beginning {
+    let life = past.live(founders, config);
+    let rng = &mut Rng::split(past.seed, Concern::Workload, DISKS);
+    let last = life.last_index();
+    // By then the leader has published itself.
+    let first = founders.len() as u64 * 2 + 1;
+    let committed = last - rng.below(4).min(last - first);
+    let full = rng.subset(founders.len(), founders.len() / 2 + 1);
+    let leader = founders[full[0]].id;
+    let (mut disks, mut least) = (Vec::new(), committed);
+    for (slot, me) in founders.iter().enumerate() {
+        let is_full = full.contains(&slot);
+        let end = if is_full { rng.between(committed, last) } else { rng.between(first, last) };
+        let commit = rng.between(first, committed.min(end));
+        let held = rng.between(first, commit);
+        let small = if rng.coin() { rng.between(first, held) } else { 0 };
+        // A majority has voted in the last term, so it cannot have a second leader.
+        let (term, vote) = if is_full { (life.term_at(last), leader.0) } else { (life.term_at(end), 0) };
+        let left =
+            Left { held, small, end, hard_state: HardState { term, vote, commit }, is_cut: rng.coin() };
+        disks.push(directory(left.import(me, founders, &life, config)));
+        least = least.min(commit);
+    }
+    let pending = life.asked.iter().filter(|(index, ..)| *index > least);
+    let pending = pending.map(|(index, request, outcome)| {
+        // The end of the log may or may not be committed later.
+        let unknown = || Outcome::Unknown("asked for before the run".into());
+        (request.clone(), if *index > committed { unknown() } else { outcome.clone() })
+    });
+    Beginning {
+        disks,
+        initial: initial(&life.state_at(least, config).view()),
+        pending: pending.collect(),
+        entries: life.entries[..committed as usize].to_vec(),
+        view: None,
+    }
+}
+
+/// The data directory of a stopped etcd.
+struct Left {
+    /// The index of the backend file.
+    held: u64,
+    /// The index of the last snapshot file; 0 for none.
+    small: u64,
+    /// The last index of the log.
+    end: u64,
+    hard_state: HardState,
+    /// The log begins after the snapshot file's index.
+    is_cut: bool,
+}
+
+impl Left {
+    fn import(self, me: &Member, founders: &[Member], life: &Life, config: &Config) -> MemberFiles {
+        let log_position =
+            |index| LogPosition { index, term: life.term_at(index), conf_state: conf_state(founders) };
+        let view = |index| life.state_at(index, config).view();
+        let backend = image(view(self.held), &log_position(self.held));
+        let small: Option<Snapshot> = (self.small > 0).then(|| {
+            let file = snap::encode(&snap::message(&view(self.small), &log_position(self.small)));
+            snap::decode(&file).expect("a file of our own")
+        });
+        adopt(load(&backend), &self.log(me, founders, life), small.as_ref())
+            .expect("a directory without a flaw")
+    }
+
+    fn log(&self, me: &Member, founders: &[Member], life: &Life) -> Replayed {
+        let cluster = ClusterId::of_members(founders.iter().map(|member| member.id));
+        let metadata = Metadata { node_id: me.id.0, cluster_id: cluster.0 };
+        let mut writer = Writer::create(&metadata, u64::MAX);
+        let mark = walpb::Snapshot {
+            index: self.small,
+            term: life.term_at(self.small),
+            conf_state: Some(conf_state(founders)),
+        };
+        let from = if self.is_cut && self.small > 0 { self.small } else { 0 };
+        if from > 0 {
+            writer.mark(&mark);
+        }
+        writer.save(&life.entries[from as usize..self.end as usize], Some(&self.hard_state));
+        if from == 0 && self.small > 0 {
+            writer.mark(&mark);
+        }
+        let (segment, bytes) = writer.take().expect("something was written");
+        let mut reader = Reader::new(SeededBugs::NONE);
+        reader.segment(segment, &bytes, true).expect("a segment of our own");
+        reader.finish().expect("a log of our own")
+    }
+}
