@@ -5,16 +5,12 @@
 //! be computed: [`Bound`]. Three things are measured at the leader, in simulated time: a lone write, many writes at
 //! once, and many reads at once. Retransmissions show in the number of messages.
 use crate::{
-    check::checkers::Leases,
-    plan::{Plan, burst::Burst, clients::ClientSettings, faults::PermanentFailures, keys},
-    run::harness::Harness,
+    plan::{Plan, burst::Burst, faults::PermanentFailures, keys},
     world::client::{Client, Ended},
     world::cluster::Cluster,
 };
 use detcd_jepsen_like::history::{Outcome, Request};
-use detcd_runtime_sim::{
-    Concern, Event, Latency, Receiver, Rng, Slot, disk::Knobs, links::Weather, observer, oneshot,
-};
+use detcd_runtime_sim::{Event, Latency, Receiver, Slot, disk::Knobs, links::Weather, observer, oneshot};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -129,9 +125,18 @@ const OWN_ENTRIES_MAX: u64 = SLACK_MESSAGES / 4;
 /// times as long.
 const MARGIN: u64 = 3;
 
+/// The cluster whose pace is measured.
+pub struct Pace<'a> {
+    pub plan: &'a Plan,
+    pub cluster: &'a Cluster,
+    pub traffic: &'a Traffic,
+    /// Makes a client with [`CLIENT_LINK`], from its number, member, generator and timeout.
+    pub client: &'a dyn Fn(u32, Slot, u64, u64) -> Client,
+}
+
 /// Checks the pace of a cluster that has converged. Returns how it is too slow.
-pub async fn check(harness: &Harness) -> Option<String> {
-    let (plan, cluster) = (&harness.plan, &harness.cluster);
+pub async fn check(pace: &Pace<'_>) -> Option<String> {
+    let (plan, cluster) = (pace.plan, pace.cluster);
     let burst = plan.burst;
     // Without triggers, some faults begin after everything has healed.
     let has_late_faults = plan.faults.iter().any(|fault| fault.at_ns >= plan.storm_ns);
@@ -142,7 +147,7 @@ pub async fn check(harness: &Harness) -> Option<String> {
         return None;
     }
     let knobs = calm_down(plan, cluster);
-    let found = measure(harness, burst).await;
+    let found = measure(pace, burst).await;
     cluster.handle().enter(|world| {
         let fine = world.links.fine();
         world.links.set_weather(fine);
@@ -178,8 +183,8 @@ fn is_steady(cluster: &Cluster) -> bool {
     })
 }
 
-async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
-    let (plan, handle) = (&harness.plan, harness.cluster.handle());
+async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
+    let (plan, handle) = (pace.plan, pace.cluster.handle());
     let bound = Bound::of(plan, CLIENT_LINK);
     // Earlier messages may still be delayed, and a lost probe is repeated after a heartbeat.
     handle.nap(plan.weather.latency.tail_ns + plan.disk.sync.tail_ns + 4 * bound.heartbeat_ns).await;
@@ -197,18 +202,14 @@ async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
         ("reads at once", burst.requests, bound.reads_ns(), true),
     ];
     for (step, (what, requests, bound_ns, reads)) in steps.into_iter().enumerate() {
-        let term = term(&harness.cluster);
-        let leader =
-            harness.cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
-        let known_before = if reads {
-            harness.cluster.update(leader)?.log_position.index
-        } else {
-            committed(&harness.cluster)
-        };
-        let (begun_ns, sent_before) = (handle.now(), harness.traffic.messages());
+        let term = term(pace.cluster);
+        let leader = pace.cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
+        let known_before =
+            if reads { pace.cluster.update(leader)?.log_position.index } else { committed(pace.cluster) };
+        let (begun_ns, sent_before) = (handle.now(), pace.traffic.messages());
         let timeout_ns = MARGIN * bound_ns;
         let answers: Vec<_> = (0..requests)
-            .map(|number| ask(harness, leader, request(step, number, reads), number, timeout_ns))
+            .map(|number| ask(pace, leader, request(step, number, reads), number, timeout_ns))
             .collect();
         let (mut answered, mut refused) = (0, 0);
         for mut answer in answers {
@@ -219,14 +220,14 @@ async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
             }
         }
         let took_ns = handle.now() - begun_ns;
-        let messages = harness.traffic.messages() - sent_before;
+        let messages = pace.traffic.messages() - sent_before;
         let line = format!(
             "pace: {answered} of {requests} {what} took {} us, {} us are enough; {messages} messages",
             took_ns / 1_000,
             bound_ns / 1_000
         );
         handle.enter(|world| world.record(&Event::Harness { line: &line }));
-        if refused > 0 || !is_steady(&harness.cluster) || term != self::term(&harness.cluster) {
+        if refused > 0 || !is_steady(pace.cluster) || term != self::term(pace.cluster) {
             // Another leader, a request that some rule forbids, or a fault that ended late and brought the plan's links
             // back: that says nothing about the pace.
             handle.enter(|world| world.count("judged: pace not measured"));
@@ -248,12 +249,12 @@ async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
         };
         // Entries under way count as well.
         handle.nap(bound_ns).await;
-        let written = committed(&harness.cluster).saturating_sub(known_before);
+        let written = committed(pace.cluster).saturating_sub(known_before);
         // A leader that was lost meanwhile shows in the next term.
         handle.nap(4 * plan.settings.election.as_nanos()).await;
         // Reads wait until the entries before them are applied, and the leader applies what its own disk has.
         let most = if reads { 0 } else { OWN_ENTRIES_MAX + requests };
-        if written > most || term != self::term(&harness.cluster) {
+        if written > most || term != self::term(pace.cluster) {
             handle.enter(|world| world.count("judged: pace not measured"));
             return None;
         }
@@ -263,7 +264,7 @@ async fn measure(harness: &Harness, burst: Burst) -> Option<String> {
 }
 
 /// The links of the clients that measure.
-const CLIENT_LINK: Latency = Latency::new(50, 300, 0, 0);
+pub const CLIENT_LINK: Latency = Latency::new(50, 300, 0, 0);
 
 /// Counts how much of the bound a working cluster needs, so that a summary shows how far false alarms are.
 fn used(took_ns: u64, bound_ns: u64) -> &'static str {
@@ -294,27 +295,10 @@ fn value(step: usize, number: u64, bytes: u64) -> Vec<u8> {
 }
 
 /// Sends a request to the leader from a client of its own. The answer says whether it succeeded.
-fn ask(harness: &Harness, leader: Slot, request: Request, number: u64, timeout_ns: u64) -> Receiver<bool> {
-    let mut client = Client {
-        number: CLIENT,
-        cluster: harness.cluster.clone(),
-        recorder: harness.recorder.clone(),
-        chronicle: harness.chronicle.clone(),
-        leases: Leases::default(),
-        client_settings: ClientSettings {
-            link: CLIENT_LINK,
-            loss_permille: 0,
-            timeout_ns,
-            think: Latency::new(0, 0, 0, 0),
-            stay_permille: 1000,
-            speed_spread_permille: 0,
-        },
-        rng: Rng::split(harness.plan.seed, Concern::Workload, FIRST_GENERATOR + number),
-        member: leader,
-        user: None,
-    };
+fn ask(pace: &Pace<'_>, leader: Slot, request: Request, number: u64, timeout_ns: u64) -> Receiver<bool> {
+    let mut client = (pace.client)(CLIENT, leader, FIRST_GENERATOR + number, timeout_ns);
     let (done, answer) = oneshot();
-    harness.cluster.handle().spawn(async move {
+    pace.cluster.handle().spawn(async move {
         let ended = client.perform(request).await;
         done.send(matches!(ended, Ended::Answered(Outcome::Ok(_))));
     });

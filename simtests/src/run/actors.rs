@@ -19,7 +19,7 @@ use detcd_runtime_sim::{Concern, Rng};
 const ACTORS: [fn(&Harness); 11] = [
     workload_clients,
     status_poller,
-    start_lock_clients,
+    lock_clients,
     restricted_users,
     administrator,
     watchers,
@@ -55,17 +55,15 @@ fn workload_clients(harness: &Harness) {
 
 fn status_poller(harness: &Harness) {
     if harness.plan.polls_status {
-        let turns = (!harness.plan.lock_clients.is_empty()).then(|| harness.turns.clone());
-        let (client, statuses) = (harness.client(STATUS_POLLER), harness.statuses.clone());
-        let poller = StatusPoller { client, statuses, turns };
+        let has_election = !harness.plan.lock_clients.is_empty();
+        let poller = StatusPoller { client: harness.client(STATUS_POLLER), has_election };
         harness.cluster.handle().spawn(poller.work(harness.clients_stop.reader()));
     }
 }
 
-fn start_lock_clients(harness: &Harness) {
+fn lock_clients(harness: &Harness) {
     for (number, &contest) in (FIRST_LOCK_CLIENT..).zip(&harness.plan.lock_clients) {
-        let turns = harness.plan.services.then(|| harness.turns.clone());
-        let client = LockClient::new(harness.client(number), contest, turns);
+        let client = LockClient::new(harness.client(number), contest, harness.plan.services);
         harness.cluster.handle().spawn(client.work(harness.clients_stop.reader()));
     }
 }
@@ -76,15 +74,15 @@ fn user_names(harness: &Harness) -> Vec<String> {
 
 fn restricted_users(harness: &Harness) {
     for (number, name) in (FIRST_RESTRICTED_USER..).zip(user_names(harness)) {
-        let user = RestrictedUser::new(harness.client(number), name, harness.permits.clone());
+        let user = RestrictedUser::new(harness.client(number), name);
         harness.cluster.handle().spawn(user.work(harness.clients_stop.reader()));
     }
 }
 
 fn administrator(harness: &Harness) {
-    let (users, permits) = (user_names(harness), harness.permits.clone());
+    let users = user_names(harness);
     if !users.is_empty() {
-        let administrator = Administrator { client: harness.client(ADMINISTRATOR), users, permits };
+        let administrator = Administrator { client: harness.client(ADMINISTRATOR), users };
         harness.cluster.handle().spawn(administrator.work(harness.clients_stop.reader()));
     }
 }
@@ -93,7 +91,8 @@ fn watchers(harness: &Harness) {
     let mut number = FIRST_WATCHER;
     for watched in harness.watched.chunk_by(|_, next| next.wish().joins) {
         let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
-        let watcher = Watcher { number, cluster: harness.cluster.clone(), rng, watched: watched.to_vec() };
+        let (cluster, observers) = (harness.cluster.clone(), harness.observers(harness.leases.clone()));
+        let watcher = Watcher { number, cluster, observers, rng, watched: watched.to_vec() };
         number += watched.len();
         harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
     }

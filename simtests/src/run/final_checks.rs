@@ -1,30 +1,23 @@
 //! The end of a run: everything heals, then every member must answer, all must hold the same, and watchers must have
 //! heard all there is to hear. To add a check, write a function that does it, and list it.
+use super::{actors::FIRST_WATCHER, harness::Harness};
 use crate::{
-    check::checkers::{self, Leases, Reach},
-    check::pace,
+    check::checkers::{self, watches},
+    check::pace::{self, Pace},
     check::verdict::Verdict,
-    plan::keys,
-    plan::{auto_compaction::AutoCompaction, clients::ClientSettings, faults::FinalFault},
-    run::harness::Harness,
-    world::client::Client,
-    world::membership,
-    world::nemesis,
-    world::workload::Workload,
+    plan::{auto_compaction::AutoCompaction, faults::FinalFault, keys},
+    world::{client::events::Finding, membership, nemesis, workload::Workload},
 };
 use detcd_core::Limits;
 use detcd_jepsen_like::history::Request;
-use detcd_runtime_sim::{Concern, Event, Latency, Rng};
+use detcd_runtime_sim::Event;
 use std::{
     cell::Cell,
     future::{Future, ready},
     pin::Pin,
 };
 
-/// The name of a broken rule, and how it was broken.
-type Finding = Option<(&'static str, String)>;
-
-type Check = for<'a> fn(&'a Closing<'a>) -> Pin<Box<dyn Future<Output = Finding> + 'a>>;
+type Check = for<'a> fn(&'a Closing<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// Done in this order until one finds something.
 const CHECKS: [Check; 15] = [
@@ -36,7 +29,7 @@ const CHECKS: [Check; 15] = [
     |run| Box::pin(leases_expire(run)),
     |run| Box::pin(members_are_equal(run)),
     |run| Box::pin(members_showed_one_state(run)),
-    |run| Box::pin(ready(named("membership", run.cluster.roster().lacks()))),
+    |run| Box::pin(ready(named("membership", run.membership.lost_change(&run.cluster)))),
     |run| Box::pin(ready(named("same-state", checkers::same_everywhere(&run.cluster)))),
     |run| Box::pin(ready(named("fencing", checkers::fenced(&run.chronicle.records())))),
     |run| Box::pin(ready(state_follows_from_log(run))),
@@ -45,7 +38,7 @@ const CHECKS: [Check; 15] = [
     |run| Box::pin(compactions_end(run)),
 ];
 
-fn named(rule: &'static str, broken: Option<String>) -> Finding {
+fn named(rule: &'static str, broken: Option<String>) -> Option<Finding> {
     broken.map(|text| (rule, text))
 }
 
@@ -140,29 +133,6 @@ fn end_storm(harness: &Harness) {
 const LOOK_NS: u64 = 500_000_000;
 
 impl Closing<'_> {
-    /// A client with a perfect link to one member.
-    fn client(&self, number: u32, member: usize, generator: u64) -> Client {
-        let client_settings = ClientSettings {
-            link: Latency::new(50, 300, 0, 0),
-            loss_permille: 0,
-            timeout_ns: self.timeout_ns,
-            think: Latency::new(1_000, 1_000, 0, 0),
-            stay_permille: 1000,
-            speed_spread_permille: 0,
-        };
-        Client {
-            number,
-            cluster: self.cluster.clone(),
-            recorder: self.recorder.clone(),
-            chronicle: self.chronicle.clone(),
-            leases: Leases::default(),
-            client_settings,
-            rng: Rng::split(self.plan.seed, Concern::Workload, generator),
-            member,
-            user: None,
-        }
-    }
-
     /// Gives the members at least two more seconds, since a request may still be in flight.
     fn extend_deadline(&self) -> u64 {
         let deadline = self.deadline.get().max(self.cluster.handle().now() + 2_000_000_000);
@@ -170,25 +140,25 @@ impl Closing<'_> {
         deadline
     }
 
-    async fn converge(&self, deadline: u64) -> Finding {
-        let reach = checkers::converge(&self.cluster, deadline).await;
-        if let Reach::Not(obstacle) = reach { Some(("convergence", obstacle)) } else { None }
+    async fn converge(&self, deadline: u64) -> Option<Finding> {
+        named("convergence", checkers::converge(&self.cluster, deadline).await)
     }
 }
 
-async fn membership_converges(run: &Closing<'_>) -> Finding {
+async fn membership_converges(run: &Closing<'_>) -> Option<Finding> {
     if run.changes_members() { run.converge(run.deadline.get()).await } else { None }
 }
 
 /// Every voter must answer a write and a read.
-async fn members_answer(run: &Closing<'_>) -> Finding {
+async fn members_answer(run: &Closing<'_>) -> Option<Finding> {
     let (cluster, deadline) = (&run.cluster, run.deadline.get());
     let handle = cluster.handle();
     for member in cluster.living() {
         if !cluster.votes(member) {
             continue;
         }
-        let mut client = run.client(run.plan.clients + member as u32, member, 1000 + member as u64);
+        let number = run.plan.clients + member as u32;
+        let mut client = run.final_client(number, member, 1000 + member as u64, run.timeout_ns);
         let key = keys::key(0);
         for request in [Request::put(key, format!("closing-{member}")), Request::Range(Workload::all_keys())]
         {
@@ -216,29 +186,32 @@ async fn members_answer(run: &Closing<'_>) -> Finding {
     None
 }
 
-async fn members_can_change(run: &Closing<'_>) -> Finding {
+async fn members_can_change(run: &Closing<'_>) -> Option<Finding> {
     if !run.changes_members() {
         return None;
     }
     let number = run.plan.clients + run.cluster.len() as u32;
-    let client = run.client(number, 0, 1000 + u64::from(number));
+    let client = run.final_client(number, 0, 1000 + u64::from(number), run.timeout_ns);
     let can = membership::can_still_change(client, run.deadline.get()).await;
     (!can).then(|| ("liveness", "the members cannot be changed any more".to_string()))
 }
 
-async fn members_converge(run: &Closing<'_>) -> Finding {
+async fn members_converge(run: &Closing<'_>) -> Option<Finding> {
     run.converge(run.extend_deadline()).await
 }
 
-async fn cluster_keeps_pace(run: &Closing<'_>) -> Finding {
-    named("pace", pace::check(run.harness).await)
+async fn cluster_keeps_pace(run: &Closing<'_>) -> Option<Finding> {
+    let client =
+        |number, member, generator, timeout_ns| run.final_client(number, member, generator, timeout_ns);
+    let pace = Pace { plan: &run.plan, cluster: &run.cluster, traffic: &run.traffic, client: &client };
+    named("pace", pace::check(&pace).await)
 }
 
-async fn leases_expire(run: &Closing<'_>) -> Finding {
+async fn leases_expire(run: &Closing<'_>) -> Option<Finding> {
     named("lease-late", checkers::run_out(&run.cluster, &run.leases, snapshot_ns(run.harness)).await)
 }
 
-async fn members_are_equal(run: &Closing<'_>) -> Finding {
+async fn members_are_equal(run: &Closing<'_>) -> Option<Finding> {
     let (cluster, deadline) = (&run.cluster, run.extend_deadline());
     let mut is_sure = false;
     loop {
@@ -265,15 +238,14 @@ async fn members_are_equal(run: &Closing<'_>) -> Finding {
     None
 }
 
-async fn members_showed_one_state(run: &Closing<'_>) -> Finding {
+async fn members_showed_one_state(run: &Closing<'_>) -> Option<Finding> {
     for member in run.cluster.living() {
         let Some((node, life)) = run.cluster.node(member) else { continue };
         let update = node.latest();
-        if let Some(text) = run.chronicle.look(member, life, &update, &run.recorder) {
+        if let Some(text) = run.chronicle.look(member, life, &update) {
             return Some(("same-state", text));
         }
-        let (applied, members) = (update.raft_status.applied, &update.view.members);
-        if let Some(text) = run.cluster.roster().look(member, applied, members) {
+        if let Some(text) = run.membership.look(&run.cluster, member, &update) {
             return Some(("membership", text));
         }
     }
@@ -282,7 +254,7 @@ async fn members_showed_one_state(run: &Closing<'_>) -> Finding {
 
 /// Applying the log from its first entry must give the state of the members; automatic compactions must keep to their
 /// settings.
-fn state_follows_from_log(run: &Closing<'_>) -> Finding {
+fn state_follows_from_log(run: &Closing<'_>) -> Option<Finding> {
     let log = run.rebuilt.log(&run.cluster)?;
     if let Some(text) = run.rebuilt.differs(&run.cluster, &log) {
         return Some(("state-of-log", text));
@@ -302,13 +274,13 @@ fn state_follows_from_log(run: &Closing<'_>) -> Finding {
     named("retention", run.recorder.read(check))
 }
 
-async fn watchers_heard_everything(run: &Closing<'_>) -> Finding {
+async fn watchers_heard_everything(run: &Closing<'_>) -> Option<Finding> {
     let mut compactions = run.recorder.read(checkers::compactions);
     compactions.extend(Some(run.initial.compacted).filter(|&bound| bound > 0));
     let bounds = || &compactions | &run.retained.bounds();
-    named("watch", checkers::hear_out(&run.cluster, &run.chronicle, bounds, &run.watched).await)
+    named("watch", watches::hear_out(&run.cluster, &run.chronicle, bounds, &run.watched, FIRST_WATCHER).await)
 }
 
-async fn compactions_end(run: &Closing<'_>) -> Finding {
+async fn compactions_end(run: &Closing<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
 }

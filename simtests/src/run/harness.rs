@@ -1,17 +1,19 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
     check::checkers::{
-        Chronicle, Expected, Leases, Modelled, Permits, Queues, Rebuilt, Retained, Statuses, Turns, Watched,
-        Work, guarded_writes,
+        Chronicle, Expected, Leases, Membership, Modelled, Permits, Queues, Rebuilt, Retained, Statuses,
+        Turns, Work, guarded_writes, watches::NoBrokenWatch,
     },
-    check::pace::Traffic,
-    plan::Plan,
-    world::client::{Client, Recorder},
+    check::pace::{CLIENT_LINK, Traffic},
+    check::probes::ClientProbes,
+    plan::{Plan, clients::ClientSettings},
+    world::client::{Client, Recorder, events::ClientObservers, watcher::Watched},
     world::cluster::Cluster,
     world::flag::Flag,
     world::origin::{Beginning, Initial},
 };
-use detcd_runtime_sim::{Concern, Rng};
+use detcd_runtime_sim::{Concern, Latency, Rng, Slot};
+use std::sync::Arc;
 
 /// The client under whose number requests from before the run are recorded.
 const PREDECESSOR: u32 = 596;
@@ -22,6 +24,7 @@ pub struct Harness {
     /// The history of all requests.
     pub recorder: Recorder,
     pub chronicle: Chronicle,
+    pub membership: Membership,
     pub leases: Leases,
     pub turns: Turns,
     pub statuses: Statuses,
@@ -62,8 +65,9 @@ impl Harness {
         Harness {
             plan,
             cluster,
+            chronicle: Chronicle::new(recorder.clone()),
             recorder,
-            chronicle: Chronicle::default(),
+            membership: Membership::default(),
             leases,
             turns: Turns::default(),
             statuses: Statuses::default(),
@@ -89,13 +93,49 @@ impl Harness {
             number,
             cluster: self.cluster.clone(),
             recorder: self.recorder.clone(),
-            chronicle: self.chronicle.clone(),
-            leases: self.leases.clone(),
+            observers: self.observers(self.leases.clone()),
             client_settings: self.plan.client_settings.clone(),
             rng,
             member,
             user: None,
         }
+    }
+
+    /// A client of the final checks, with a perfect link to one member. The run's lease checker does not see its calls.
+    pub fn final_client(&self, number: u32, member: Slot, generator: u64, timeout_ns: u64) -> Client {
+        let client_settings = ClientSettings {
+            link: CLIENT_LINK,
+            loss_permille: 0,
+            timeout_ns,
+            think: Latency::new(0, 0, 0, 0),
+            stay_permille: 1000,
+            speed_spread_permille: 0,
+        };
+        Client {
+            number,
+            cluster: self.cluster.clone(),
+            recorder: self.recorder.clone(),
+            observers: self.observers(Leases::default()),
+            client_settings,
+            rng: Rng::split(self.plan.seed, Concern::Workload, generator),
+            member,
+            user: None,
+        }
+    }
+
+    /// The checkers that observe a client. If one event breaks several rules, the first of them gives the verdict.
+    pub fn observers(&self, leases: Leases) -> ClientObservers {
+        ClientObservers(Arc::new([
+            Box::new(ClientProbes),
+            Box::new(self.permits.clone()),
+            Box::new(self.chronicle.clone()),
+            Box::new(self.membership.clone()),
+            Box::new(leases),
+            Box::new(self.statuses.clone()),
+            Box::new(self.turns.clone()),
+            Box::new(self.queues.clone()),
+            Box::new(NoBrokenWatch),
+        ]))
     }
 
     pub fn changes_members(&self) -> bool {
@@ -125,7 +165,7 @@ impl Harness {
             lease_promises,
             lease_ends,
             guarded_writes: guarded_writes(&self.chronicle.records()),
-            lists: self.cluster.roster().compared(),
+            lists: self.membership.compared(),
             turns_granted: self.turns.count(),
             permits: self.permits.checked(),
             statuses: self.statuses.checked(),

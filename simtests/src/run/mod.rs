@@ -5,11 +5,14 @@
 pub(crate) mod actors;
 pub(crate) mod final_checks;
 pub(crate) mod harness;
-pub mod outcome;
+mod options;
+mod outcome;
 pub mod recording;
 pub(crate) mod trials;
 
-pub use crate::{check::verdict::Verdict, run::outcome::Outcome};
+pub use crate::check::verdict::Verdict;
+pub use options::{Options, SpecChecks};
+pub use outcome::Outcome;
 
 use crate::{
     check::checkers::{self, Linear, Made, Seen},
@@ -18,67 +21,19 @@ use crate::{
     },
     check::probes::Probes,
     check::spec::{self, RaftSpec},
-    plan::{Plan, auto_compaction::AutoCompaction, profile::Profile, token::Engine},
+    plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
-    search::explore::Scout,
     world::cluster::Cluster,
     world::nemesis::{Supervisor, Triggers},
     world::origin::{Beginning, Initial},
 };
-use detcd_core::SeededBugs;
 use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
-    HAS_MADSIM, Keep, RecordedChoices, World, WorldHandle, choices, perform, perform_queued, perform_tasks,
+    HAS_MADSIM, Keep, Observer, RecordedChoices, World, WorldHandle, choices, perform, perform_queued,
+    perform_tasks,
 };
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
-
-/// How a seed is run.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    pub engine: Engine,
-    pub profile: Profile,
-    pub bugs: SeededBugs,
-    /// Keep the transcript's text.
-    pub trace: bool,
-    /// Keep everything, for [`Outcome::recording`].
-    pub record: bool,
-    /// Use triggered faults. Otherwise as many faults happen at random times.
-    pub aims: bool,
-    /// Also check causes: what a member must have on disk before it sends a message.
-    pub causes: bool,
-    /// Report a violation as soon as the transcript has this many events, to test the reporting.
-    pub canary: Option<u64>,
-    /// Compare every step of Raft with its specification.
-    pub spec: SpecChecks,
-}
-
-/// When Raft is compared with its specification.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum SpecChecks {
-    /// As the plan says.
-    #[default]
-    Planned,
-    Always,
-    /// Always, and nothing else is checked.
-    Only,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            engine: Engine::default(),
-            profile: Profile::Swarm,
-            bugs: SeededBugs::NONE,
-            trace: false,
-            record: false,
-            aims: true,
-            causes: true,
-            canary: None,
-            spec: SpecChecks::Planned,
-        }
-    }
-}
 
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
 const BUDGET: u64 = 5_000_000;
@@ -120,12 +75,24 @@ pub struct RecordedRun {
 }
 
 pub fn run_plan_with(plan: Plan, options: Options, source: Choices) -> RecordedRun {
-    run_plan_seen_by(None, plan, options, source)
+    run_observed(None, plan, options, source)
 }
 
 /// The same, with one more observer. The run does not depend on it.
 pub(crate) fn run_plan_seen_by(
-    scout: Option<Scout>,
+    observer: Option<impl Observer + 'static>,
+    plan: Plan,
+    options: Options,
+    source: Choices,
+) -> RecordedRun {
+    let add = observer.map(|observer| -> AddObserver { Box::new(|world| world.add_observer(observer)) });
+    run_observed(add, plan, options, source)
+}
+
+type AddObserver = Box<dyn FnOnce(&mut World) + Send>;
+
+fn run_observed(
+    add_observer: Option<AddObserver>,
     mut plan: Plan,
     options: Options,
     source: Choices,
@@ -150,7 +117,7 @@ pub(crate) fn run_plan_seen_by(
             Choices::Draw | Choices::Replay(_) => choices::draw(),
         }
         async move {
-            let (mut outcome, evidence) = simulate(plan, options, scout).await;
+            let (mut outcome, evidence) = simulate(plan, options, add_observer).await;
             outcome.cpu_ns = thread_cpu_ns() - begun;
             (outcome, evidence, choices::finish())
         }
@@ -217,7 +184,7 @@ impl Evidence {
 }
 
 /// Runs the plan inside a simulated world.
-async fn simulate(plan: Plan, options: Options, scout: Option<Scout>) -> (Outcome, Evidence) {
+async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver>) -> (Outcome, Evidence) {
     let keep = match (options.record, options.trace) {
         (true, _) => Keep::Events,
         (false, true) => Keep::Text,
@@ -236,8 +203,8 @@ async fn simulate(plan: Plan, options: Options, scout: Option<Scout>) -> (Outcom
         for &branch in harness.plan.branches.iter() {
             world.after(branch.at_ns(), move |world| branch.begin(world));
         }
-        if let Some(scout) = scout {
-            world.add_observer(scout);
+        if let Some(add_observer) = add_observer {
+            add_observer(world);
         }
     });
     actors::start(&harness);

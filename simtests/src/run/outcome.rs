@@ -1,9 +1,9 @@
 //! The outcome of a run.
+use super::{options::Options, recording::Recording};
 use crate::{
     check::checkers::{Expected, Work},
     check::verdict::Verdict,
     plan::{branch::Branches, token::Token},
-    run::{Options, recording::Recording},
 };
 use detcd_jepsen_like::check::Stats;
 use detcd_runtime_sim::Digest;

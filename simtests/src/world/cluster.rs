@@ -4,14 +4,14 @@ use super::{
     wal::{self, FOLDER},
 };
 use crate::plan::settings::Settings;
-use detcd_core::{Config, MemberId, StateUpdate, auth::ROOT};
+use detcd_core::{Config, MemberId, Moment, Span, StateUpdate, auth::ROOT};
 use detcd_driver::{Caller, Node};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChange, ConfChangeType, Entry, EntryType},
 };
 use detcd_runtime_sim::{
-    Keep, Nodes, Setup, Sim, Slot, WorldHandle, clock::Clock, founder, links::Weather, peer_url,
+    Keep, Nodes, Setup, Sim, Slot, World, WorldHandle, clock::Clock, founder, links::Weather, peer_url,
 };
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -247,6 +247,11 @@ impl Cluster {
         })
     }
 
+    /// The members' clocks; see [`read_clocks`].
+    pub fn clocks(&self) -> Vec<Moment> {
+        self.handle.enter(|world| read_clocks(world))
+    }
+
     pub fn member_ids(&self) -> Vec<MemberId> {
         self.handle.enter(|world| (0..world.len()).map(|slot| world.id_of(slot)).collect())
     }
@@ -282,4 +287,13 @@ fn removes(entry: &Entry, id: MemberId) -> bool {
     let data = entry.data.as_deref().filter(|_| entry.r#type == EntryType::EntryConfChange as i32);
     let change = data.and_then(|data| ConfChange::decode(data).ok());
     change.is_some_and(|it| it.r#type == ConfChangeType::ConfChangeRemoveNode as i32 && it.node_id == id.0)
+}
+
+/// Every member's clock, put forward by all jumps of the others. A leader may count a part of a lease's time, note the
+/// rest in a checkpoint, and leave it to the next leader: the jumps of both clocks count. Time counts twice, too, if
+/// the second clock stood still when that leader began, and catches up.
+pub fn read_clocks(world: &World) -> Vec<Moment> {
+    let clocks = || (0..world.len()).map(|slot| world.clock_of(slot));
+    let jumped = clocks().fold(Span::ZERO, |sum, clock| sum + clock.jumped());
+    clocks().map(|clock| clock.read(world.now()) + Span(jumped.0 - clock.jumped().0)).collect()
 }

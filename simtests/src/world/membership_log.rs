@@ -1,6 +1,6 @@
-//! Membership: the list of members is a function of the applied index, and the same on every member. The roster is a
-//! second implementation of the rules for membership changes, which reads the committed entries.
-use detcd_core::{Member, MemberId, state::member_json};
+//! The members of the cluster as its committed entries name them: a second implementation of the rules for membership
+//! changes. The operator picks members from it, and checkers compare the members' own lists with it.
+use detcd_core::{MemberId, state::member_json};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChange, ConfChangeType},
@@ -8,7 +8,6 @@ use detcd_proto::{
 use detcd_runtime_sim::Slot;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -18,16 +17,6 @@ pub struct Listed {
     pub id: MemberId,
     pub peer_urls: Vec<String>,
     pub is_learner: bool,
-}
-
-impl Listed {
-    fn of(member: &Member) -> Listed {
-        Listed { id: member.id, peer_urls: member.peer_urls.clone(), is_learner: member.is_learner }
-    }
-
-    fn describes(&self, member: &Member) -> bool {
-        (self.id, self.is_learner) == (member.id, member.is_learner) && self.peer_urls == member.peer_urls
-    }
 }
 
 type List = Arc<Vec<Listed>>;
@@ -47,7 +36,7 @@ pub struct Roster(Arc<Mutex<Inner>>);
 struct Inner {
     /// The most learners that a cluster accepts.
     learners_max: usize,
-    acknowledged: Vec<Acknowledged>,
+
     /// A member that goes on alone with `--force-new-cluster`: all entries of its log count as committed.
     alone: Option<Slot>,
     /// The list from each index on, ascending by id.
@@ -55,7 +44,6 @@ struct Inner {
     removed: BTreeSet<MemberId>,
     /// The last committed entry that was read.
     read: u64,
-    compared: u64,
 }
 
 impl Roster {
@@ -100,49 +88,23 @@ impl Roster {
         })
     }
 
-    /// Compares a member's list with the log's.
-    pub fn look(&self, slot: Slot, applied: u64, members: &[Member]) -> Option<String> {
+    /// The members after the entry at this index; None if it has not been read yet.
+    pub fn at(&self, index: u64) -> Option<List> {
         self.with(|inner| {
-            if applied > inner.read {
-                return None;
-            }
-            let expected = inner.lists.range(..=applied).next_back().map(|(_, list)| list.clone());
-            let expected = expected.unwrap_or_default();
-            inner.compared += 1;
-            if members.len() == expected.len()
-                && expected.iter().zip(members).all(|(listed, member)| listed.describes(member))
-            {
-                return None;
-            }
-            let shown: Vec<Listed> = members.iter().map(Listed::of).collect();
-            Some(format!(
-                "m{} lists after {applied} entries{}, and the log says{}",
-                slot + 1,
-                told(&shown),
-                told(&expected)
-            ))
+            let list = inner.lists.range(..=index).next_back().map(|(_, list)| list.clone());
+            (index <= inner.read).then(|| list.unwrap_or_default())
         })
     }
 
-    /// An operator was told that a change has succeeded.
-    pub fn acknowledge(&self, change: Acknowledged) {
-        self.with(|inner| inner.acknowledged.push(change));
-    }
-
-    /// Finds an acknowledged change that is not in the log.
-    pub fn lacks(&self) -> Option<String> {
+    /// Whether the entries that were read contain this change.
+    pub fn contains(&self, change: Acknowledged) -> bool {
         self.with(|inner| {
-            let listed = |id: MemberId, is_voter: bool| {
-                let mut members = inner.lists.values().flat_map(|list| list.iter());
-                members.any(|member| member.id == id && !(is_voter && member.is_learner))
-            };
-            let is_done = |change: &&Acknowledged| match **change {
-                Acknowledged::Added(id) => listed(id, false),
-                Acknowledged::Promoted(id) => listed(id, true),
+            let mut members = inner.lists.values().flat_map(|list| list.iter());
+            match change {
+                Acknowledged::Added(id) => members.any(|member| member.id == id),
+                Acknowledged::Promoted(id) => members.any(|member| member.id == id && !member.is_learner),
                 Acknowledged::Removed(id) => inner.removed.contains(&id),
-            };
-            let lost = inner.acknowledged.iter().find(|change| !is_done(change))?;
-            Some(format!("an operator was told of {lost:?}, and the log does not say so"))
+            }
         })
     }
 
@@ -153,11 +115,6 @@ impl Roster {
 
     pub fn alone(&self) -> Option<Slot> {
         self.with(|inner| inner.alone)
-    }
-
-    /// The number of compared lists.
-    pub fn compared(&self) -> u64 {
-        self.with(|inner| inner.compared)
     }
 }
 
@@ -216,13 +173,4 @@ fn apply(
         _ => return false,
     }
     true
-}
-
-fn told(list: &[Listed]) -> String {
-    let mut text = String::new();
-    for Listed { id, peer_urls, is_learner } in list {
-        let role = if *is_learner { " (learner)" } else { "" };
-        write!(text, " {id}{role} at {}", peer_urls.join(",")).expect("a String takes everything");
-    }
-    text
 }

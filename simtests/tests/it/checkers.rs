@@ -16,10 +16,13 @@ use detcd_runtime_sim::{
     Happening, Keep, Setup, Trouble, World, WorldHandle, clock::Clock, links::Weather, perform,
 };
 use detcd_simtests::{
-    check::checkers::{self, Answered, Chronicle, Expected, Leases, Linear, Seen, Watched, Work, fenced},
+    check::checkers::{
+        self, Answered, Chronicle, Expected, Leases, Linear, Seen, Work, fenced,
+        watches::{self, has_reached},
+    },
     check::invariants::{Durability, OneLeaderPerTerm},
     plan::watch::{Start, WatchOptions},
-    world::client::Recorder,
+    world::client::{Recorder, watcher::Watched},
     world::origin::Initial,
 };
 use std::{
@@ -228,12 +231,12 @@ fn delete(store: &mut Store, key: &str) {
 #[test]
 fn different_states_of_members_are_reported() {
     let (mut one, mut two) = (Store::new(SeededBugs::NONE), Store::new(SeededBugs::NONE));
-    let (chronicle, recorder) = (Chronicle::default(), Recorder::default());
+    let recorder = Recorder::default();
+    let chronicle = Chronicle::new(recorder.clone());
     put(&mut one, "k0", "a");
     put(&mut two, "k0", "a");
-    let look = |member, store: &Store, applied| {
-        chronicle.look(member, 1, &update(store, Table::new(), applied), &recorder)
-    };
+    let look =
+        |member, store: &Store, applied| chronicle.look(member, 1, &update(store, Table::new(), applied));
     assert_eq!(look(0, &one, 5), None);
     assert_eq!(look(1, &two, 5), None);
     put(&mut one, "k1", "b");
@@ -525,21 +528,25 @@ fn watched(from: i64) -> Watched {
     watched
 }
 
+fn check(watched: &Watched, store: &Store, compactions: &BTreeSet<i64>) -> Result<(), String> {
+    watches::check(watched, &watches::events_of(&made(store)), compactions)
+}
+
 #[test]
 fn a_complete_watch_passes() {
     let store = watched_store();
     let all = watched(2);
     for revision in 2..=5 {
-        assert!(!all.has_reached(5, &made(&store), &BTreeSet::new()));
+        assert!(!has_reached(&all, 5, &made(&store), &BTreeSet::new()));
         assert_eq!(all.hear(&reply(revision, events(&store, revision))), Ok(true));
     }
-    assert!(all.has_reached(5, &made(&store), &BTreeSet::new()));
-    assert_eq!(all.check(&checkers::events_of(&made(&store)), &BTreeSet::new()), Ok(()));
+    assert!(has_reached(&all, 5, &made(&store), &BTreeSet::new()));
+    assert_eq!(check(&all, &store, &BTreeSet::new()), Ok(()));
     assert_eq!(all.events(), 4);
     // From the middle on, and without the last event.
     let half = watched(4);
     assert_eq!(half.hear(&reply(4, events(&store, 4))), Ok(true));
-    assert_eq!(half.check(&checkers::events_of(&made(&store)), &BTreeSet::new()), Ok(()));
+    assert_eq!(check(&half, &store, &BTreeSet::new()), Ok(()));
 }
 
 #[test]
@@ -548,21 +555,11 @@ fn missing_repeated_and_invented_events_are_reported() {
     let missed = watched(2);
     missed.hear(&reply(2, events(&store, 2))).unwrap();
     missed.hear(&reply(4, events(&store, 4))).unwrap();
-    assert!(
-        missed
-            .check(&checkers::events_of(&made(&store)), &BTreeSet::new())
-            .unwrap_err()
-            .contains("revision 3")
-    );
+    assert!(check(&missed, &store, &BTreeSet::new()).unwrap_err().contains("revision 3"));
 
     let promised = watched(2);
     promised.hear(&reply(5, vec![])).unwrap();
-    assert!(
-        promised
-            .check(&checkers::events_of(&made(&store)), &BTreeSet::new())
-            .unwrap_err()
-            .contains("revision 2")
-    );
+    assert!(check(&promised, &store, &BTreeSet::new()).unwrap_err().contains("revision 2"));
 
     let repeated = watched(2);
     repeated.hear(&reply(2, events(&store, 2))).unwrap();
@@ -575,24 +572,15 @@ fn missing_repeated_and_invented_events_are_reported() {
     let mut event = events(&store, 2);
     event[0].kv.as_mut().unwrap().value = bytes::Bytes::from_static(b"z");
     invented.hear(&reply(2, event)).unwrap();
-    assert!(invented.check(&checkers::events_of(&made(&store)), &BTreeSet::new()).is_err());
+    assert!(check(&invented, &store, &BTreeSet::new()).is_err());
 
     let wrong_past = watched(2);
     wrong_past.hear(&reply(2, events(&store, 2))).unwrap();
     let mut event = events(&store, 3);
     event[0].prev_kv = None;
     wrong_past.hear(&reply(3, event)).unwrap();
-    assert!(
-        wrong_past
-            .check(&checkers::events_of(&made(&store)), &BTreeSet::new())
-            .unwrap_err()
-            .contains("previous pair")
-    );
-    assert_eq!(
-        wrong_past.check(&checkers::events_of(&made(&store)), &BTreeSet::from([3])),
-        Ok(()),
-        "a compaction may have taken it"
-    );
+    assert!(check(&wrong_past, &store, &BTreeSet::new()).unwrap_err().contains("previous pair"));
+    assert_eq!(check(&wrong_past, &store, &BTreeSet::from([3])), Ok(()), "a compaction may have taken it");
 }
 
 #[test]
@@ -630,9 +618,7 @@ fn a_watch_begins_at_its_start_revision() {
     let (begin, past) = from(Start::Past(1));
     assert_eq!(begin, 2);
     past.hear(&reply(3, events(&store, 3))).unwrap();
-    assert!(
-        past.check(&checkers::events_of(&made(&store)), &BTreeSet::new()).unwrap_err().contains("revision 2")
-    );
+    assert!(check(&past, &store, &BTreeSet::new()).unwrap_err().contains("revision 2"));
 }
 
 #[test]
@@ -651,7 +637,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
         Ok::<_, String>(watched)
     };
     let whole = run_plan(true, [true, false]).unwrap();
-    assert_eq!(whole.check(&checkers::events_of(&made(&store)), &BTreeSet::new()), Ok(()));
+    assert_eq!(check(&whole, &store, &BTreeSet::new()), Ok(()));
     assert!(run_plan(true, [false, false]).is_err());
     assert!(run_plan(false, [true, false]).is_err(), "the watch did not ask for fragments");
     let torn = run_plan(true, [true, true]).unwrap();
@@ -660,7 +646,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
     let again = run_plan(true, [true, true]).unwrap();
     assert_eq!(again.opened(0, 0, 2, -1), 2);
     again.hear(&reply(2, events(&store, 2))).unwrap();
-    assert_eq!(again.check(&checkers::events_of(&made(&store)), &BTreeSet::new()), Ok(()));
+    assert_eq!(check(&again, &store, &BTreeSet::new()), Ok(()));
 }
 
 #[test]
@@ -693,22 +679,17 @@ fn a_compaction_keeps_the_last_change_of_a_key_at_its_revision() {
     };
     let both = events(&store, 2);
     let bounds = BTreeSet::from([2]);
-    assert_eq!(heard(both.clone()).check(&checkers::events_of(&made(&store)), &bounds), Ok(()));
-    assert_eq!(heard(both[1..].to_vec()).check(&checkers::events_of(&made(&store)), &bounds), Ok(()));
-    assert!(
-        heard(both[1..].to_vec()).check(&checkers::events_of(&made(&store)), &BTreeSet::from([3])).is_err()
-    );
-    assert!(
-        heard(both[..1].to_vec()).check(&checkers::events_of(&made(&store)), &bounds).is_err(),
-        "the tombstone stays"
-    );
-    assert!(heard(vec![]).has_reached(2, &made(&store), &BTreeSet::new()));
-    assert!(heard(vec![]).check(&checkers::events_of(&made(&store)), &bounds).is_err());
+    assert_eq!(check(&heard(both.clone()), &store, &bounds), Ok(()));
+    assert_eq!(check(&heard(both[1..].to_vec()), &store, &bounds), Ok(()));
+    assert!(check(&heard(both[1..].to_vec()), &store, &BTreeSet::from([3])).is_err());
+    assert!(check(&heard(both[..1].to_vec()), &store, &bounds).is_err(), "the tombstone stays");
+    assert!(has_reached(&heard(vec![]), 2, &made(&store), &BTreeSet::new()));
+    assert!(check(&heard(vec![]), &store, &bounds).is_err());
 
     let puts_alone = Watched::new(WatchOptions { no_deletes: true, ..wish() });
     puts_alone.hear(&WatchResponse { created: true, ..reply(1, vec![]) }).unwrap();
-    assert!(puts_alone.has_reached(2, &made(&store), &bounds), "the compaction has removed the put");
-    assert!(!puts_alone.has_reached(2, &made(&store), &BTreeSet::new()));
+    assert!(has_reached(&puts_alone, 2, &made(&store), &bounds), "the compaction has removed the put");
+    assert!(!has_reached(&puts_alone, 2, &made(&store), &BTreeSet::new()));
 }
 
 #[test]
@@ -725,7 +706,7 @@ fn fragments_are_in_order_and_optional_fields_are_requested() {
     for revision in 2..=5 {
         assert_eq!(ordered.hear(&piece(revision, revision < 5)), Ok(true));
     }
-    assert_eq!(ordered.check(&checkers::events_of(&made(&store)), &BTreeSet::new()), Ok(()));
+    assert_eq!(check(&ordered, &store, &BTreeSet::new()), Ok(()));
     let turned = pieces();
     assert_eq!(turned.hear(&piece(3, true)), Ok(true));
     assert!(turned.hear(&piece(2, false)).is_err());
@@ -746,8 +727,8 @@ fn only_a_compaction_that_passed_removes_previous_pairs() {
     let mut event = events(&store, 3);
     event[0].prev_kv = None;
     watched.hear(&reply(3, event)).unwrap();
-    assert!(watched.check(&checkers::events_of(&made(&store)), &BTreeSet::from([2])).is_err());
-    assert_eq!(watched.check(&checkers::events_of(&made(&store)), &BTreeSet::from([3])), Ok(()));
+    assert!(check(&watched, &store, &BTreeSet::from([2])).is_err());
+    assert_eq!(check(&watched, &store, &BTreeSet::from([3])), Ok(()));
 }
 
 #[test]

@@ -4,7 +4,13 @@
 //! The chronicle is also a client. It reads every key that a revision changed, soon after the change, so that the
 //! linearizability checker has evidence even for writes without an answer.
 use super::difference::{alarms as told, changes};
-use crate::world::client::Recorder;
+use crate::world::{
+    client::{
+        Recorder,
+        events::{ClientEvent, ClientObserver, Finding},
+    },
+    cluster::Cluster,
+};
 use detcd_core::{StateUpdate, store::Record};
 use detcd_jepsen_like::history::{
     Change, Event, KeyValue, Outcome, RangeRequest, RangeResponse, Request, Response, messages::key_value,
@@ -23,8 +29,11 @@ pub const READER: u32 = 1_000;
 /// The changes of each revision, unless a compaction came first.
 pub type Made = BTreeMap<i64, Vec<Record>>;
 
-#[derive(Clone, Default)]
-pub struct Chronicle(Arc<Mutex<Inner>>);
+#[derive(Clone)]
+pub struct Chronicle {
+    inner: Arc<Mutex<Inner>>,
+    recorder: Recorder,
+}
 
 #[derive(Default)]
 struct Inner {
@@ -46,13 +55,18 @@ struct Inner {
 }
 
 impl Chronicle {
+    /// Its reads are recorded in this history.
+    pub fn new(recorder: Recorder) -> Chronicle {
+        Chronicle { inner: Arc::default(), recorder }
+    }
+
     fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Compares a published state with those of other members. Returns the difference, if there is one.
-    pub fn look(&self, member: Slot, life: u64, update: &StateUpdate, recorder: &Recorder) -> Option<String> {
-        self.with(|inner| inner.look(member, life, update, recorder))
+    pub fn look(&self, member: Slot, life: u64, update: &StateUpdate) -> Option<String> {
+        self.with(|inner| inner.look(member, life, update, &self.recorder))
     }
 
     pub fn records(&self) -> Arc<Made> {
@@ -81,6 +95,13 @@ impl Chronicle {
     /// The number of revisions that several members have shown.
     pub fn compared(&self) -> u64 {
         self.with(|inner| inner.compared)
+    }
+}
+
+impl ClientObserver for Chronicle {
+    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
+        let ClientEvent::Answering(answer) = event else { return None };
+        Some(("same-state", self.look(answer.member, answer.life, answer.state)?))
     }
 }
 

@@ -6,23 +6,15 @@ use detcd_jepsen_like::history::{History, Outcome, Request, Response};
 use detcd_proto::{etcdserverpb as pb, mvccpb};
 use detcd_runtime_sim::Slot;
 
-/// The result of waiting for convergence.
-pub enum Reach {
-    Equal,
-    /// The reason why the members are not equal yet.
-    Not(String),
-}
-
 /// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
-/// `deadline` (simulated nanoseconds).
-pub async fn converge(cluster: &Cluster, deadline: u64) -> Reach {
+/// `deadline` (simulated nanoseconds). Returns what is in the way then.
+pub async fn converge(cluster: &Cluster, deadline: u64) -> Option<String> {
     loop {
-        let obstacle = obstacle(cluster);
-        let Some(obstacle) = obstacle else { return Reach::Equal };
+        let obstacle = obstacle(cluster)?;
         if cluster.handle().now() >= deadline
             || cluster.handle().enter(|world| !world.violations().is_empty())
         {
-            return Reach::Not(obstacle);
+            return Some(obstacle);
         }
         cluster.handle().nap(20_000_000).await;
     }

@@ -21,10 +21,17 @@
 //!
 //! **`lease-keys`**: in every state that a member shows, the keys attached to a lease are those that carry its id, and
 //! no key carries the id of a lease that does not exist.
-use crate::world::cluster::Cluster;
+use crate::world::{
+    client::events::{Answer, Call, ClientEvent, ClientObserver, Finding},
+    cluster::Cluster,
+};
 use detcd_core::{KeyRange, Moment, Span, StateUpdate};
-use detcd_jepsen_like::check::lease::{self, Early};
-use detcd_runtime_sim::{Slot, World};
+use detcd_jepsen_like::{
+    check::lease::{self, Early},
+    history::{Outcome, Request, Response},
+};
+use detcd_proto::etcdserverpb::LeaseTimeToLiveResponse;
+use detcd_runtime_sim::Slot;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
@@ -37,15 +44,6 @@ const REVOCATION_NS: u64 = 1_000_000_000;
 
 /// The pause before a leader proposes a refused revocation again.
 const REFUSED_AGAIN: Span = Span::millis(500);
-
-/// Every member's clock, put forward by all jumps of the others. A leader may count a part of a lease's time, note the
-/// rest in a checkpoint, and leave it to the next leader: the jumps of both clocks count. Time counts twice, too, if
-/// the second clock stood still when that leader began, and catches up.
-pub fn read_clocks(world: &World) -> Vec<Moment> {
-    let clocks = || (0..world.len()).map(|slot| world.clock_of(slot));
-    let jumped = clocks().fold(Span::ZERO, |sum, clock| sum + clock.jumped());
-    clocks().map(|clock| clock.read(world.now()) + Span(jumped.0 - clock.jumped().0)).collect()
-}
 
 #[derive(Clone, Default)]
 pub struct Leases(Arc<Mutex<Inner>>);
@@ -179,7 +177,7 @@ impl Leases {
 
     /// A client was told that there is no such lease, which a member had shown before the client asked. Returns why
     /// that is too early, given the members' clocks.
-    pub fn denied(&self, lease: i64, clocks: &[Moment]) -> Option<String> {
+    fn denied(&self, lease: i64, clocks: &[Moment]) -> Option<String> {
         let Early { passed, ttl } = self.with(|inner| inner.promises.early(lease, &nanoseconds(clocks)))?;
         Some(format!(
             "somebody was told that lease {lease} is gone, and by no clock have more than {} of its {} ms passed",
@@ -196,13 +194,36 @@ impl Leases {
         ))
     }
 
+    /// Checks the remaining time of a lease that a client asked for at `asked_ns`. Returns why it cannot be.
+    fn wrong_ttl(
+        &self,
+        lease: i64,
+        asked_ns: u64,
+        response: &LeaseTimeToLiveResponse,
+        cluster: &Cluster,
+    ) -> Option<String> {
+        let LeaseTimeToLiveResponse { ttl, granted_ttl, .. } = *response;
+        if ttl > 0 {
+            self.renewed(lease, asked_ns).or_else(|| {
+                // A new leader extends leases by an election timeout.
+                let most = granted_ttl + cluster.settings().election.as_millis().div_ceil(1_000) as i64;
+                (ttl > most).then(|| format!("lease {lease} of {granted_ttl} s has {ttl} s left"))
+            })
+        } else if granted_ttl == 0 {
+            // For an existing lease, a leader may say that it has expired, though another one has renewed it since.
+            self.denied(lease, &cluster.clocks())
+        } else {
+            None
+        }
+    }
+
     /// Checks the state of a member that has answered. Returns the broken rule, and how.
     pub fn look(
         &self,
         update: &StateUpdate,
         answered: Answered,
         clocks: impl Fn() -> Vec<Moment>,
-    ) -> Option<(&'static str, String)> {
+    ) -> Option<Finding> {
         // One state of a member needs one look, however many answers it gives.
         let state = (answered.life, update.raft_status.applied);
         let is_known = self.with(|inner| inner.placed.get(&answered.member) == Some(&state));
@@ -229,6 +250,54 @@ impl Leases {
             let left = due.left(now_ns);
             Some(format!("still shows lease {lease} of {ttl} s{left}, {late} ms after it had to be gone"))
         })
+    }
+}
+
+impl ClientObserver for Leases {
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
+        let election = cluster.settings().election;
+        match event {
+            ClientEvent::Sending(call) => {
+                if let Call::Request(request) = call
+                    && let Request::LeaseRevoke { id } = **request
+                {
+                    self.revoke(id);
+                }
+                self.ask(extended_by(call)?);
+            }
+            ClientEvent::Answering(&Answer { member, life, arrived_ns, state, led_write, .. }) => {
+                let now_ns = cluster.handle().now();
+                let answered = Answered { member, life, asked_ns: arrived_ns, now_ns, led_write, election };
+                return self.look(state, answered, || cluster.clocks());
+            }
+            ClientEvent::Ended { call, sent_ns, clocks, outcome } => {
+                let (lease, now_ns) = (extended_by(call)?, cluster.handle().now());
+                let is_unknown = matches!(outcome, Outcome::Unknown(_));
+                self.asked(lease, if is_unknown { unheard_until(now_ns, election) } else { now_ns });
+                let &Outcome::Ok(Response::LeaseGrant { id, ttl, .. }) = outcome else { return None };
+                self.promise(id, clocks.to_vec(), ttl);
+                if matches!(call, Call::KeepAlive(_)) {
+                    return Some(("lease-truth", self.renewed(lease, sent_ns)?));
+                }
+            }
+            ClientEvent::TimeToLive { lease, sent_ns, response } => {
+                return Some(("lease-truth", self.wrong_ttl(lease, sent_ns, response, cluster)?));
+            }
+            ClientEvent::TransferringLeadership => self.transfer(),
+            _ => {}
+        }
+        None
+    }
+}
+
+/// The lease that a call grants or renews.
+fn extended_by(call: &Call) -> Option<i64> {
+    match call {
+        Call::Request(request) => match **request {
+            Request::LeaseGrant { id, .. } => Some(id),
+            _ => None,
+        },
+        Call::KeepAlive(lease) => Some(*lease),
     }
 }
 
@@ -366,7 +435,7 @@ fn at_the_slowest(span: Span) -> u64 {
 
 /// The latest time at which an unanswered renewal can be applied: a follower forwards it for up to a request timeout,
 /// and the leader may hold it for as long again.
-pub fn unheard_until(now_ns: u64, election: Span) -> u64 {
+fn unheard_until(now_ns: u64, election: Span) -> u64 {
     now_ns.saturating_add(at_the_slowest(request_timeout(election).times(2)))
 }
 

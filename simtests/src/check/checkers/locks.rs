@@ -1,14 +1,18 @@
 //! Locks and elections: [`lock::check`] on the revisions that members showed.
 use super::chronicle::{Made, event};
-use crate::world::client::lock_client::{GUARDED, PREFIX};
+use crate::world::{
+    client::{
+        events::{ClientEvent, ClientObserver, Finding},
+        lock_client::{GUARDED, PREFIX},
+    },
+    cluster::Cluster,
+};
 use detcd_core::store::Record;
 use detcd_jepsen_like::check::{
-    lock::{self, Keys, Violation},
+    lock::{self, Granted, Keys, Violation},
     watch,
 };
 use std::sync::{Arc, Mutex, PoisonError};
-
-pub use detcd_jepsen_like::check::lock::Granted;
 
 const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
 
@@ -48,7 +52,7 @@ fn made(records: &Made) -> watch::Made {
 pub struct Turns(Arc<Mutex<Vec<Granted>>>);
 
 impl Turns {
-    pub fn grant(&self, granted: Granted) {
+    fn grant(&self, granted: Granted) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(granted);
     }
 
@@ -71,6 +75,15 @@ impl Turns {
             wrong.to,
             wrong.key.escape_ascii()
         ))
+    }
+}
+
+impl ClientObserver for Turns {
+    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
+        if let ClientEvent::TurnGranted(granted) | ClientEvent::LeaderNamed(granted) = event {
+            self.grant(granted.clone());
+        }
+        None
     }
 }
 

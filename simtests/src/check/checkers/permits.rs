@@ -4,6 +4,13 @@
 //! request under one of the revisions that it showed between arrival and answer. If the request succeeded, one of them
 //! must allow all of it; if it was denied, one must not. The checker computes permissions key by key, without the
 //! members' intervals. Members with the same auth revision must show the same table.
+use crate::world::{
+    client::{
+        events::{Answer, Call, ClientEvent, ClientObserver, Finding},
+        restricted_user::KEYS,
+    },
+    cluster::Cluster,
+};
 use detcd_core::{
     KeyRange, StateUpdate,
     auth::{ROOT, Table},
@@ -14,9 +21,6 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-
-/// The keys that users ask for, and that permissions cover.
-pub const KEYS: [&str; 6] = ["auth/0", "auth/1", "auth/2", "auth/3", "auth/4", "auth/5"];
 
 #[derive(Clone, Default)]
 pub struct Permits(Arc<Mutex<Inner>>);
@@ -30,23 +34,18 @@ struct Inner {
 }
 
 /// A user's request, with the member's states at its arrival and answer.
-pub struct Asked<'a> {
-    pub user: &'a str,
-    pub request: &'a Request,
-    pub arrived_ns: u64,
-    pub before: &'a StateUpdate,
-    pub after: &'a StateUpdate,
-    pub outcome: &'a Outcome,
+struct Asked<'a> {
+    user: &'a str,
+    request: &'a Request,
+    arrived_ns: u64,
+    before: &'a StateUpdate,
+    after: &'a StateUpdate,
+    outcome: &'a Outcome,
 }
 
 impl Permits {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Authentication is about to be disabled, or was enabled again.
-    pub fn off_until(&self, ns: u64) {
-        self.lock().off_until = ns;
     }
 
     /// The number of checked answers.
@@ -55,7 +54,7 @@ impl Permits {
     }
 
     /// Compares a member's table with that of other members.
-    pub fn look(&self, update: &StateUpdate) -> Option<String> {
+    fn look(&self, update: &StateUpdate) -> Option<String> {
         let table = &update.view.auth;
         let mut inner = self.lock();
         let known = inner.tables.entry(table.revision()).or_insert_with(|| table.clone());
@@ -65,7 +64,7 @@ impl Permits {
     }
 
     /// Checks an answer against the permissions.
-    pub fn check(&self, asked: &Asked<'_>) -> Option<String> {
+    fn check(&self, asked: &Asked<'_>) -> Option<String> {
         let mut inner = self.lock();
         let (before, after) = (&asked.before.view.auth, &asked.after.view.auth);
         let needs = needs(asked.request)?;
@@ -96,6 +95,26 @@ impl Permits {
                 asked.outcome
             )
         })
+    }
+}
+
+impl ClientObserver for Permits {
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
+        match event {
+            ClientEvent::Answering(&Answer { user, call, arrived_ns, outcome, state: after, .. }) => {
+                let (Some((user, before)), Call::Request(request)) = (user, call) else { return None };
+                let asked = Asked { user, request, arrived_ns, before, after, outcome };
+                let wrong = self.look(before).or_else(|| self.look(after)).or_else(|| self.check(&asked));
+                return Some(("auth", wrong?));
+            }
+            ClientEvent::LoggedIn { user, is_right_password: false } => {
+                return Some(("auth", format!("{user} logged in with a wrong password")));
+            }
+            ClientEvent::DisablingAuth => self.lock().off_until = u64::MAX,
+            ClientEvent::AuthEnabled => self.lock().off_until = cluster.handle().now(),
+            _ => {}
+        }
+        None
     }
 }
 

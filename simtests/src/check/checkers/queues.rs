@@ -1,7 +1,10 @@
 //! Bounded queues: nothing that waits inside a member grows without limit. The checker samples the sizes during the
 //! run, because a queue that overflows under faults may be empty after they end.
 use super::backlog::Backlogs;
-use crate::world::cluster::Cluster;
+use crate::world::{
+    client::events::{ClientEvent, ClientObserver, Finding},
+    cluster::Cluster,
+};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -31,23 +34,13 @@ pub fn fault(name: &str, waiting: usize) -> Option<String> {
     (waiting > WAITING_MAX).then(|| format!("{waiting} wait in the {name}, and {WAITING_MAX} are too many"))
 }
 
-/// The number of samples, and the longest queue.
+/// Samples the queues of members, and counts the samples.
 #[derive(Clone, Default)]
-pub struct Queues(Arc<Seen>);
-
-#[derive(Default)]
-struct Seen {
-    looks: AtomicU64,
-    longest: AtomicU64,
-}
+pub struct Queues(Arc<AtomicU64>);
 
 impl Queues {
     pub fn looks(&self) -> u64 {
-        self.0.looks.load(Ordering::Relaxed)
-    }
-
-    pub fn longest(&self) -> u64 {
-        self.0.longest.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed)
     }
 
     pub async fn watch(self, cluster: Cluster, stopped: impl Fn() -> bool) {
@@ -62,11 +55,10 @@ impl Queues {
                 if let Some(text) = backlogs.check(slot, life, &update, joined_max) {
                     handle.enter(|world| world.report_violation("compaction", text));
                 }
-                self.0.looks.fetch_add(1, Ordering::Relaxed);
+                self.0.fetch_add(1, Ordering::Relaxed);
                 let queues =
                     [("inbox", loads.inbox), ("gate", loads.pending), ("hubs' post", loads.hub_inbox)];
                 for (name, waiting) in queues {
-                    self.0.longest.fetch_max(waiting as u64, Ordering::Relaxed);
                     if let Some(text) = fault(name, waiting) {
                         let text = format!("m{}: {text}", slot + 1);
                         handle.enter(|world| world.report_violation("bounded-queues", text));
@@ -84,5 +76,13 @@ impl Queues {
             });
             handle.nap(EVERY_NS).await;
         }
+    }
+}
+
+impl ClientObserver for Queues {
+    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
+        let ClientEvent::StreamRead { watcher, watches, waiting } = event else { return None };
+        let text = stream_fault(waiting, watches)?;
+        Some(("bounded-queues", format!("watcher {watcher}: {text}")))
     }
 }

@@ -1,10 +1,12 @@
 //! Automatic compaction: leaders compact nothing that the retention protects. The checker sees every log being written,
 //! so it knows the earliest time at which a revision can have been made, and the latest at which its compaction was
 //! proposed.
-use super::read_clocks;
 use crate::{
     plan::auto_compaction::AutoCompaction,
-    world::wal::{Record, is_log, records},
+    world::{
+        cluster::read_clocks,
+        wal::{Record, is_log, records},
+    },
 };
 use detcd_core::{Config, Moment, Span, state::State};
 use detcd_jepsen_like::history::{History, Operation, Request};

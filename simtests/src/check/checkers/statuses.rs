@@ -1,5 +1,9 @@
 //! Status answers: while a member runs, its term, commit index, applied index and revision never fall, and it has
 //! applied nothing that is not committed.
+use crate::world::{
+    client::events::{ClientEvent, ClientObserver, Finding},
+    cluster::Cluster,
+};
 use detcd_proto::etcdserverpb::StatusResponse;
 use detcd_runtime_sim::Slot;
 use std::{
@@ -24,17 +28,12 @@ impl Statuses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an answer that another checker has checked.
-    pub fn count(&self) {
-        self.lock().checked += 1;
-    }
-
     pub fn checked(&self) -> u64 {
         self.lock().checked
     }
 
     /// Checks a status. Those of one member must come in order.
-    pub fn check(&self, member: Slot, life: u64, status: &StatusResponse) -> Option<String> {
+    fn check(&self, member: Slot, life: u64, status: &StatusResponse) -> Option<String> {
         let revision = status.header.map_or(0, |header| header.revision).cast_unsigned();
         let told = [status.raft_term, status.raft_index, status.raft_applied_index, revision];
         let mut inner = self.lock();
@@ -47,6 +46,20 @@ impl Statuses {
         let (_, before) = before?;
         let fell = NAMES.iter().zip(before.iter().zip(&told)).find(|(_, (before, now))| now < before);
         fell.map(|(what, (before, now))| format!("the {what} of {name} went back from {before} to {now}"))
+    }
+}
+
+impl ClientObserver for Statuses {
+    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
+        match event {
+            ClientEvent::Status { member, life, status } => {
+                return Some(("status", self.check(member, life, status)?));
+            }
+            // The poller's other answers count as work here, and other checkers check them.
+            ClientEvent::TimeToLive { .. } | ClientEvent::LeaderNamed(_) => self.lock().checked += 1,
+            _ => {}
+        }
+        None
     }
 }
 

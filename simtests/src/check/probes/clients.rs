@@ -1,10 +1,38 @@
 //! Events that clients and watchers see.
+use crate::world::{
+    client::events::{Call, ClientEvent, ClientObserver, Finding},
+    cluster::Cluster,
+};
 use detcd_jepsen_like::history::{ClientError, Outcome, Request, Response};
 use detcd_proto::etcdserverpb::WatchResponse;
 use detcd_runtime_sim::World;
 
+pub struct ClientProbes;
+
+impl ClientObserver for ClientProbes {
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
+        let handle = cluster.handle();
+        match event {
+            ClientEvent::Ended { call: Call::Request(request), outcome, .. } => {
+                handle.enter(|world| answered(request, outcome, world))
+            }
+            ClientEvent::Ended { call: Call::KeepAlive(_), outcome, .. } => {
+                handle.enter(|world| renewed(outcome, world))
+            }
+            ClientEvent::WatchReply(reply) => handle.enter(|world| {
+                reply_heard(reply, world);
+                if let Some(what) = worth_counting(reply) {
+                    world.count(what);
+                }
+            }),
+            _ => {}
+        }
+        None
+    }
+}
+
 /// A request has ended.
-pub fn answered(request: &Request, outcome: &Outcome, world: &mut World) {
+fn answered(request: &Request, outcome: &Outcome, world: &mut World) {
     let what = match outcome {
         Outcome::Ok(response) => return done(request, response, world),
         Outcome::Failed(error) => match (error, request) {
@@ -100,7 +128,7 @@ fn done(request: &Request, response: &Response, world: &mut World) {
 }
 
 /// A renewal has ended.
-pub fn renewed(outcome: &Outcome, world: &mut World) {
+fn renewed(outcome: &Outcome, world: &mut World) {
     match outcome {
         Outcome::Ok(_) => {}
         Outcome::Failed(_) => world.count("seen: a renewal finds its lease gone"),
@@ -112,7 +140,7 @@ pub fn renewed(outcome: &Outcome, world: &mut World) {
 }
 
 /// A watcher received a reply.
-pub fn reply_heard(reply: &WatchResponse, world: &mut World) {
+fn reply_heard(reply: &WatchResponse, world: &mut World) {
     let revision = reply.header.as_ref().map_or(0, |header| header.revision);
     if reply.created {
         return world.count("seen: a watch begins");
@@ -148,5 +176,18 @@ pub fn reply_heard(reply: &WatchResponse, world: &mut World) {
             }
         }
         (Some(_), None) => {}
+    }
+}
+
+/// The counter for replies that are worth counting.
+fn worth_counting(reply: &WatchResponse) -> Option<&'static str> {
+    if reply.canceled && reply.compact_revision > 0 {
+        Some("client: watch cancelled as compacted")
+    } else if reply.fragment {
+        Some("client: watch reply in pieces")
+    } else if reply.events.is_empty() && !reply.created && !reply.canceled {
+        Some("client: watch progress heard")
+    } else {
+        None
     }
 }

@@ -7,7 +7,7 @@ mod disk;
 mod notes;
 mod wire;
 
-pub use clients::{answered, renewed, reply_heard};
+pub use clients::ClientProbes;
 
 use crate::world::wal::is_log;
 use detcd_runtime_sim::observer;

@@ -6,7 +6,7 @@ pub mod derive;
 pub mod points;
 pub mod recorder;
 
-use super::recording::points::Point;
+use self::points::Point;
 use crate::{check::spec::TracedStep, check::verdict::Verdict};
 use detcd_jepsen_like::history::{KeyValue, Operation};
 use detcd_runtime_sim::{Digest, Event, Recorded, Slot};

@@ -4,10 +4,13 @@ use super::{
     WatchStream, Watcher, derive, points::points,
 };
 use crate::{
-    check::checkers::{self, Seen, Stream, Watched},
+    check::checkers::{self, Seen},
     check::spec::StepRecorder,
     run::actors::FIRST_WATCHER,
-    world::client::{Short, ShortOutcome},
+    world::client::{
+        Short, ShortOutcome,
+        watcher::{Stream, Watched},
+    },
     world::wal::{FOLDER, Record, is_log, records},
 };
 use detcd_driver::recorder::{MemorySink, Recording as LifeRecording};

@@ -18,7 +18,7 @@ impl LeaseKeeper {
             let ttl = 2 + i64::from(self.client.rng.coin());
             let granted = self.client.perform(Request::LeaseGrant { id, ttl }).await;
             if !matches!(granted, Ended::Answered(Outcome::Ok(_))) {
-                self.client.member = self.client.rng.index(self.client.cluster.len());
+                self.client.switch_member();
                 handle.nap(20_000_000).await;
                 continue;
             }

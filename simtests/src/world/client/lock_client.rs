@@ -4,24 +4,17 @@
 //! no older key is left there. Its writes are guarded by the create revision of that key, so they fail after the turn.
 //!
 //! Or with a member's Lock or Election service, which does the same.
-use super::{Client, Ended};
-use crate::{
-    check::checkers::{Granted, Turns},
-    plan::clients::Contest,
-    world::workload::Workload,
-};
+use super::{Client, Ended, events::ClientEvent, respond};
+use crate::{plan::clients::Contest, world::workload::Workload};
 use detcd_core::ClientError;
 use detcd_driver::Node;
+use detcd_jepsen_like::check::lock::Granted;
 use detcd_jepsen_like::history::{
     Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response, TxnRequest,
 };
 use detcd_proto::{v3electionpb as election, v3lockpb as lock};
-use detcd_runtime_sim::{Sender, Sim, oneshot};
-use std::{
-    future::{Future, poll_fn},
-    pin::pin,
-    task::Poll,
-};
+use detcd_runtime_sim::{Sim, oneshot};
+use std::{future::poll_fn, pin::pin, task::Poll};
 
 /// The prefix of the clients' keys.
 pub const PREFIX: &[u8] = b"turn/";
@@ -34,8 +27,8 @@ pub const GUARDED: &[u8] = b"guarded";
 pub struct LockClient {
     pub client: Client,
     pub contest: Contest,
-    /// Records the turns that services grant; None if the client does not use them.
-    services: Option<Turns>,
+    /// The client uses the Lock or Election service.
+    uses_services: bool,
     turns: u64,
     writes: u64,
 }
@@ -47,36 +40,28 @@ struct Place {
 }
 
 impl LockClient {
-    pub fn new(client: Client, contest: Contest, services: Option<Turns>) -> LockClient {
-        LockClient { client, contest, services, turns: 0, writes: 0 }
+    pub fn new(client: Client, contest: Contest, uses_services: bool) -> LockClient {
+        LockClient { client, contest, uses_services, turns: 0, writes: 0 }
     }
 
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
         while !stopped() {
-            self.client.member = self.client.rng.index(self.client.cluster.len());
-            let place = match self.services.clone() {
-                Some(turns) => self.ask_for_turn(&turns).await,
-                None => match self.queue().await {
+            self.client.switch_member();
+            let place = if self.uses_services {
+                self.ask_for_turn().await
+            } else {
+                match self.queue().await {
                     Some(place) if self.wait(&place, &stopped).await => Some(place),
                     _ => None,
-                },
+                }
             };
             if let Some(place) = place {
-                self.count("client: turn taken");
+                self.client.count("client: turn taken");
                 self.hold(&place).await;
                 self.leave(&place).await;
             }
-            self.pause(20_000_000).await;
+            self.client.pause(20_000_000).await;
         }
-    }
-
-    fn count(&self, what: &'static str) {
-        self.client.cluster.handle().enter(|world| world.count(what));
-    }
-
-    async fn pause(&mut self, most_ns: u64) {
-        let nap = self.client.rng.between(1_000_000, most_ns);
-        self.client.cluster.handle().nap(nap).await;
     }
 
     async fn ask(&mut self, request: Request) -> Option<Response> {
@@ -84,8 +69,8 @@ impl LockClient {
             Ended::Answered(Outcome::Ok(response)) => Some(response),
             Ended::Answered(_) => None,
             Ended::Unreachable => {
-                self.client.member = self.client.rng.index(self.client.cluster.len());
-                self.pause(20_000_000).await;
+                self.client.switch_member();
+                self.client.pause(20_000_000).await;
                 None
             }
         }
@@ -109,7 +94,7 @@ impl LockClient {
     }
 
     /// Asks a service for a turn. Another task may renew the lease meanwhile.
-    async fn ask_for_turn(&mut self, turns: &Turns) -> Option<Place> {
+    async fn ask_for_turn(&mut self) -> Option<Place> {
         let lease = self.lease().await?;
         let sign = if lease < 0 { "-" } else { "" };
         let key = [PREFIX, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
@@ -144,10 +129,10 @@ impl LockClient {
             Contest::Election => self.ask_service(timeout_ns, move |node| elected(node, lease, value)).await,
         };
         let Some(Ok(granted)) = granted else {
-            self.count("client: no turn from a service");
+            self.client.count("client: no turn from a service");
             return None;
         };
-        turns.grant(granted);
+        self.client.report(ClientEvent::TurnGranted(&granted));
         let Some(Response::Range(range)) = self.ask(Request::get(key.clone())).await else { return None };
         let created = range.kvs.first()?.create_revision;
         Some(Place { lease, key, created })
@@ -164,26 +149,19 @@ impl LockClient {
     {
         let handle = self.client.cluster.handle().clone();
         let deadline = handle.now() + timeout_ns;
-        let client_settings = self.client.client_settings.clone();
-        let (there, back) = (
-            client_settings.link.draw(&mut self.client.rng),
-            client_settings.link.draw(&mut self.client.rng),
-        );
-        let lost = self.client.rng.permille(client_settings.loss_permille);
+        let (there, back) = self.client.link_delays();
+        let lost = self.client.rng.permille(self.client.client_settings.loss_permille);
         handle.nap(there).await;
         let member = self.client.member;
         let (node, life) = self.client.cluster.node(member).filter(|_| !lost)?;
-        let (done, mut asked) = oneshot();
-        let home = handle.clone();
+        let (done, mut answer) = oneshot();
+        let cluster = self.client.cluster.clone();
         handle.spawn_on(member, "request", async move {
-            let Some(outcome) = unless(call(node), home.nap_until(deadline)).await else { return };
-            home.enter(|world| {
-                if world.is_up(member) && world.life_of(member) == life {
-                    world.after(back, move |_| Sender::send(done, outcome));
-                }
-            });
+            if let Some(outcome) = unless(call(node), cluster.handle().nap_until(deadline)).await {
+                respond(&cluster, (member, life), back, done, outcome);
+            }
         });
-        asked.until(&handle, deadline).await
+        answer.until(&handle, deadline).await
     }
 
     /// Puts the client's key once, and learns its create revision.
@@ -226,7 +204,7 @@ impl LockClient {
                 }
             }
             drop(self.client.keep_alive(place.lease).await);
-            self.pause(100_000_000).await;
+            self.client.pause(100_000_000).await;
         }
         false
     }
@@ -245,16 +223,16 @@ impl LockClient {
             };
             match self.write(place, put).await {
                 Some(false) => {
-                    self.count("client: turn was over");
+                    self.client.count("client: turn was over");
                     return;
                 }
-                Some(true) => self.count("client: guarded write"),
+                Some(true) => self.client.count("client: guarded write"),
                 None => {}
             }
             if renews {
                 drop(self.client.keep_alive(place.lease).await);
             }
-            self.pause(300_000_000).await;
+            self.client.pause(300_000_000).await;
         }
     }
 
@@ -267,8 +245,7 @@ impl LockClient {
             success: vec![Request::Put(put)],
             failure: Vec::new(),
         });
-        let proclaims =
-            self.contest == Contest::Election && self.services.is_some() && self.client.rng.coin();
+        let proclaims = self.contest == Contest::Election && self.uses_services && self.client.rng.coin();
         if !proclaims {
             let Some(Response::Txn(txn)) = self.ask(request).await else { return None };
             return Some(txn.succeeded);
@@ -289,7 +266,7 @@ impl LockClient {
     async fn leave(&mut self, place: &Place) {
         let delete = Request::Delete(DeleteRequest { key: place.key.clone(), ..DeleteRequest::default() });
         let request = match self.client.rng.weighted(&[4, 3, 3]) {
-            0 if self.services.is_some() => {
+            0 if self.uses_services => {
                 self.expect(delete);
                 let (key, rev, contest) = (place.key.clone(), place.created, self.contest);
                 drop(self.ask_service(1_000_000_000, move |node| gave_back(node, contest, key, rev)).await);

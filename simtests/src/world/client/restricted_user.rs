@@ -1,6 +1,5 @@
 //! Users with restricted permissions, and an administrator who changes users, roles and permissions meanwhile.
-use super::{Client, Ended, User};
-use crate::check::checkers::{PERMIT_KEYS as KEYS, Permits};
+use super::{Client, Ended, User, events::ClientEvent};
 use detcd_core::{ClientError, auth::ROOT};
 use detcd_driver::{Caller, Node};
 use detcd_jepsen_like::history::{
@@ -10,10 +9,10 @@ use detcd_proto::{
     authpb::{Permission, permission::Type},
     etcdserverpb as pb,
 };
-use detcd_runtime_sim::{Sender, Sim, oneshot};
+use detcd_runtime_sim::{Rng, Sim};
 
-/// A login takes longer than the timeout of most clients.
-const PATIENCE_NS: u64 = 400_000_000;
+/// The keys that users ask for, and that permissions cover.
+pub const KEYS: [&str; 6] = ["auth/0", "auth/1", "auth/2", "auth/3", "auth/4", "auth/5"];
 
 /// The number of roles.
 const ROLES: u64 = 3;
@@ -29,18 +28,18 @@ const TURNS: u64 = 2;
 pub struct RestrictedUser {
     pub client: Client,
     pub name: String,
-    pub permits: Permits,
+
     writes: u64,
 }
 
 impl RestrictedUser {
-    pub fn new(client: Client, name: String, permits: Permits) -> RestrictedUser {
-        RestrictedUser { client, name, permits, writes: 0 }
+    pub fn new(client: Client, name: String) -> RestrictedUser {
+        RestrictedUser { client, name, writes: 0 }
     }
 
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
         while !stopped() {
-            self.client.member = self.client.rng.index(self.client.cluster.len());
+            self.client.switch_member();
             if self.client.user.is_none() {
                 self.log_in().await;
             } else {
@@ -51,8 +50,7 @@ impl RestrictedUser {
                     self.client.user = None;
                 }
             }
-            let nap = self.client.rng.between(1_000_000, 40_000_000);
-            self.client.cluster.handle().nap(nap).await;
+            self.client.pause(40_000_000).await;
         }
     }
 
@@ -63,20 +61,19 @@ impl RestrictedUser {
             pb::AuthenticateRequest { name: self.name.clone(), password: password(&self.name, turn) };
         let call = async move |node: Node<Sim>| node.asked_by(Caller::default()).authenticate(request).await;
         let Some(Ok(response)) = self.client.ask(call).await else { return };
-        let handle = self.client.cluster.handle().clone();
-        if turn == TURNS {
-            return handle.enter(|world| {
-                world.report_violation("auth", format!("{} logged in with a wrong password", self.name));
-            });
+        let is_right_password = turn < TURNS;
+        self.client.report(ClientEvent::LoggedIn { user: &self.name, is_right_password });
+        if !is_right_password {
+            return;
         }
-        handle.enter(|world| world.count("client: logged in"));
+        self.client.count("client: logged in");
         let caller = Caller::with_token(&response.token);
-        self.client.user = Some(User { name: self.name.clone(), caller, permits: self.permits.clone() });
+        self.client.user = Some(User { name: self.name.clone(), caller });
     }
 
     fn request(&mut self) -> Request {
         let rng = &mut self.client.rng;
-        let key = |rng: &mut detcd_runtime_sim::Rng| rng.pick(&KEYS).as_bytes().to_vec();
+        let key = |rng: &mut Rng| rng.pick(&KEYS).as_bytes().to_vec();
         self.writes += 1;
         let value = format!("{}-{}", self.name, self.writes).into_bytes();
         let put = PutRequest { key: key(rng), value, ..PutRequest::default() };
@@ -103,7 +100,6 @@ impl RestrictedUser {
 pub struct Administrator {
     pub client: Client,
     pub users: Vec<String>,
-    pub permits: Permits,
 }
 
 impl Administrator {
@@ -126,28 +122,23 @@ impl Administrator {
             let command = self.command();
             let switches_off = matches!(command, Command::Disable);
             if switches_off {
-                self.permits.off_until(u64::MAX);
+                self.client.report(ClientEvent::DisablingAuth);
             }
             self.run(command).await;
             while switches_off && !stopped() {
-                self.pause(50_000_000).await;
+                self.client.pause(50_000_000).await;
                 if self.run(Command::Enable).await {
-                    self.permits.off_until(self.client.cluster.handle().now());
+                    self.client.report(ClientEvent::AuthEnabled);
                     break;
                 }
             }
-            self.pause(150_000_000).await;
+            self.client.pause(150_000_000).await;
         }
-    }
-
-    async fn pause(&mut self, most_ns: u64) {
-        let nap = self.client.rng.between(1_000_000, most_ns);
-        self.client.cluster.handle().nap(nap).await;
     }
 
     /// True if the command has taken effect, now or earlier.
     async fn run(&mut self, command: Command) -> bool {
-        self.client.member = self.client.rng.index(self.client.cluster.len());
+        self.client.switch_member();
         self.client.note(format_args!("> m{} {command:?}", self.client.member + 1));
         let result = self.client.ask(async move |node: Node<Sim>| carry_out(&node, command).await).await;
         self.client.note(format_args!("< {result:?}"));
@@ -156,9 +147,9 @@ impl Administrator {
             Some(Ok(()) | Err(ClientError::UserAlreadyExist | ClientError::RoleAlreadyExist))
         );
         if is_done {
-            self.client.cluster.handle().enter(|world| world.count("client: rules changed"));
+            self.client.count("client: rules changed");
         } else {
-            self.pause(20_000_000).await;
+            self.client.pause(20_000_000).await;
         }
         is_done
     }
@@ -237,35 +228,5 @@ async fn carry_out(node: &Node<Sim>, command: Command) -> Result<(), ClientError
         }
         Command::Enable => node.auth_enable(pb::AuthEnableRequest {}).await.map(|_| ()),
         Command::Disable => node.auth_disable(pb::AuthDisableRequest {}).await.map(|_| ()),
-    }
-}
-
-impl Client {
-    /// Calls this client's member without recording the call. None if there is no response in time.
-    pub(crate) async fn ask<T: Send + 'static, F>(&mut self, call: impl FnOnce(Node<Sim>) -> F) -> Option<T>
-    where
-        F: Future<Output = T> + Send + 'static,
-    {
-        let handle = self.cluster.handle().clone();
-        let deadline = handle.now() + self.client_settings.timeout_ns.max(PATIENCE_NS);
-        let (there, back) =
-            (self.client_settings.link.draw(&mut self.rng), self.client_settings.link.draw(&mut self.rng));
-        handle.nap(there).await;
-        let (node, life) = self.cluster.node(self.member)?;
-        let (done, mut asked) = oneshot();
-        let (member, home) = (self.member, handle.clone());
-        let called = call(node);
-        let started = handle.spawn_on(member, "request", async move {
-            let result = called.await;
-            home.enter(|world| {
-                if world.is_up(member) && world.life_of(member) == life {
-                    world.after(back, move |_| Sender::send(done, result));
-                }
-            });
-        });
-        if !started {
-            return None;
-        }
-        asked.until(&handle, deadline).await
     }
 }

@@ -1,16 +1,18 @@
 //! A watching client. When its stream breaks, it goes on at another member from the next revision.
+mod history;
 mod lane;
 
 pub use crate::plan::watch::WatchOptions;
+pub use history::{Stream, Watched};
 
 use self::lane::{Lane, Taken};
-use super::texts;
+use super::{
+    events::{ClientEvent, ClientObservers},
+    texts,
+};
 use crate::{
-    check::checkers::{Watched, queues},
-    check::probes,
     plan::watch::{Reading, cancel, progress},
-    world::cluster::Cluster,
-    world::flag::Flag,
+    world::{cluster::Cluster, flag::Flag},
 };
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -31,6 +33,7 @@ pub struct Watcher {
     /// The number of the first watcher; the others follow.
     pub number: usize,
     pub cluster: Cluster,
+    pub observers: ClientObservers,
     pub rng: Rng,
     pub watched: Vec<Watched>,
 }
@@ -69,7 +72,7 @@ impl Watcher {
             creates.push(watched.wish().create(id, start));
         }
         let asks_progress = self.rng.permille(300);
-        let (sent, home) = (line.clone(), handle.clone());
+        let (sent, cluster, observers) = (line.clone(), self.cluster.clone(), self.observers.clone());
         let way = Latency::new(50, 300, 10, 10_000);
         let mut rng = Rng::split(self.rng.u64(), detcd_runtime_sim::Concern::Links, 1);
         // Requests have a task of their own, since sending may block until replies are read. If a member has no room for
@@ -100,7 +103,7 @@ impl Watcher {
                 rejected.set(true);
             }
         });
-        let (number, watches) = (self.number, self.watched.len());
+        let (watcher, watches) = (self.number, self.watched.len());
         let reading = self.watched.first().map_or(Reading::AtOnce, |watched| watched.wish().reading);
         let started = handle.spawn_on(member, "watch", async move {
             let _kept_requests = kept_requests;
@@ -109,20 +112,18 @@ impl Watcher {
                 taken += 1;
                 let mut rest = reading.pause_ns(taken);
                 // In short naps: slow readers speed up once everything has healed.
-                while rest > 0 && !home.enter(|world| world.is_calm) {
+                while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
                     let piece = rest.min(REST_PIECE_NS);
-                    home.nap(piece).await;
+                    cluster.handle().nap(piece).await;
                     rest -= piece;
                     if rest == 0 {
-                        home.enter(|world| world.count("client: slow reader"));
+                        cluster.handle().enter(|world| world.count("client: slow reader"));
                     }
                 }
                 let waiting = replies.waiting();
+                observers.report(ClientEvent::StreamRead { watcher, watches, waiting }, &cluster);
                 let line = sent.clone();
-                home.enter(|world| {
-                    if let Some(text) = queues::stream_fault(waiting, watches) {
-                        world.report_violation("bounded-queues", format!("watcher {number}: {text}"));
-                    }
+                cluster.handle().enter(|world| {
                     let arrival = (world.now() + way.draw(&mut rng)).max(last_arrival + 1);
                     last_arrival = arrival;
                     world.after(arrival - world.now(), move |_| {
@@ -155,7 +156,7 @@ impl Watcher {
                 let Some(reply) = reply else { break };
                 self.note(format_args!("< {}", ShortReply(&reply)));
                 for (at, (lane, watched)) in lanes.iter_mut().zip(&self.watched).enumerate() {
-                    let number = self.number + at;
+                    let watcher = self.number + at;
                     match lane.take(&reply) {
                         Taken::ForOthers => continue,
                         Taken::Heard => {}
@@ -171,25 +172,17 @@ impl Watcher {
                             continue;
                         }
                         Taken::Wrong => {
-                            let text = format!("watcher {number}: a reply for a watch that does not exist");
-                            return handle.enter(|world| world.report_violation("watch", text));
+                            let why = "a reply for a watch that does not exist";
+                            return self.report(ClientEvent::WatchBroken { watcher, why });
                         }
                     }
                     watched.arrived(handle.now(), &reply);
-                    handle.enter(|world| probes::reply_heard(&reply, world));
-                    if let Some(what) = worth_counting(&reply) {
-                        handle.enter(|world| world.count(what));
-                    }
+                    self.report(ClientEvent::WatchReply(&reply));
                     match watched.hear(&reply) {
                         Ok(true) => {}
                         // A cancelled watcher needs a new stream.
                         Ok(false) => return,
-                        Err(text) => {
-                            handle.enter(|world| {
-                                world.report_violation("watch", format!("watcher {number}: {text}"))
-                            });
-                            return;
-                        }
+                        Err(why) => return self.report(ClientEvent::WatchBroken { watcher, why: &why }),
                     }
                 }
             }
@@ -216,23 +209,14 @@ impl Watcher {
         }
     }
 
+    fn report(&self, event: ClientEvent<'_>) {
+        self.observers.report(event, &self.cluster);
+    }
+
     fn note(&self, line: std::fmt::Arguments<'_>) {
         let text = texts::line(line);
         let client = self.number;
         self.cluster.handle().enter(|world| world.record(&Event::Client { client, line: &text }));
-    }
-}
-
-/// The counter for replies that are worth counting.
-fn worth_counting(reply: &WatchResponse) -> Option<&'static str> {
-    if reply.canceled && reply.compact_revision > 0 {
-        Some("client: watch cancelled as compacted")
-    } else if reply.fragment {
-        Some("client: watch reply in pieces")
-    } else if reply.events.is_empty() && !reply.created && !reply.canceled {
-        Some("client: watch progress heard")
-    } else {
-        None
     }
 }
 

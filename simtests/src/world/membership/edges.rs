@@ -1,7 +1,7 @@
 //! Membership changes at the limits: too many, too early or all at once, and the loss of all members but one.
 use super::{Operator, pick};
 use crate::{
-    world::client::Client,
+    world::client::{Client, events::ClientEvent},
     world::membership_log::{Acknowledged, Listed},
 };
 use detcd_core::{ClientError, MemberId};
@@ -56,14 +56,14 @@ impl Operator {
         for command in commands {
             self.switch_member();
             let mut sender: Client = self.client.another();
-            let (answers, roster) = (answers.clone(), cluster.roster().clone());
+            let answers = answers.clone();
             let (handle, delay_ns) = (cluster.handle().clone(), self.client.rng.below(spread_ns));
             cluster.handle().spawn(async move {
                 handle.nap(delay_ns).await;
                 let answer = sender.ask(async move |node: Node<Sim>| command.send(node).await).await;
                 let done = answer.and_then(Result::ok);
                 if let Some(done) = done {
-                    roster.acknowledge(done);
+                    sender.report(ClientEvent::MembershipChanged(done));
                 }
                 answers.lock().unwrap_or_else(PoisonError::into_inner).push(done);
             });
@@ -89,10 +89,7 @@ impl Operator {
             Acknowledged::Promoted(_) | Acknowledged::Removed(_) => None,
         });
         let promoted = self.send_all(promotions.collect(), 0).await;
-        if let Some(done) = promoted.first() {
-            let text = format!("{done:?}, and it was never started");
-            self.cluster().handle().enter(|world| world.report_violation("readiness", text));
-        }
+        self.client.report(ClientEvent::PromotedAtOnce(&promoted));
         for url in urls {
             for member in self.listed(|member| member.peer_urls.contains(&url)) {
                 self.remove(member, stopped).await?;
@@ -106,10 +103,7 @@ impl Operator {
         let slot = pick(&cluster.free_slots(), choice)?;
         let add = Command::Add { url: cluster.url(slot), is_learner: choice.is_multiple_of(2) };
         let added = self.send_all(vec![add; 2 + (choice % 3) as usize], BEHIND_NS).await;
-        if added.len() > 1 {
-            let text = format!("{} was added more than once: {added:?}", cluster.url(slot));
-            cluster.handle().enter(|world| world.report_violation("membership", text));
-        }
+        self.client.report(ClientEvent::AddedAtOnce { url: &cluster.url(slot), added: &added });
         self.add(slot, choice.is_multiple_of(2), choice, stopped).await
     }
 

@@ -2,7 +2,7 @@
 mod edges;
 
 use super::{
-    client::Client,
+    client::{Client, events::ClientEvent},
     cluster::Cluster,
     flag::Flag,
     membership_log::{Acknowledged, Listed},
@@ -67,9 +67,7 @@ impl Operator {
                 if let Some(Ok(_)) = self.try_promote(id).await
                     && cluster.handle().enter(|world| world.id_of(slot) != id)
                 {
-                    cluster.handle().enter(|world| {
-                        world.report_violation("readiness", format!("{id} was promoted and never started"));
-                    });
+                    self.client.report(ClientEvent::PromotedBeforeStart(id));
                 }
                 cluster.settle(slot, id);
                 Some(())
@@ -167,7 +165,7 @@ impl Operator {
             match self.client.ask(call).await {
                 Some(Ok(added)) => {
                     let id = MemberId(added.member?.id);
-                    self.cluster().roster().acknowledge(Acknowledged::Added(id));
+                    self.client.report(ClientEvent::MembershipChanged(Acknowledged::Added(id)));
                     return Some(id);
                 }
                 Some(Err(ClientError::TooManyLearners)) => return None,
@@ -182,7 +180,7 @@ impl Operator {
         let request = pb::MemberPromoteRequest { id: id.0 };
         let answer = self.client.ask(async move |node: Node<Sim>| node.member_promote(request).await).await;
         if let Some(Ok(_)) = answer {
-            self.cluster().roster().acknowledge(Acknowledged::Promoted(id));
+            self.client.report(ClientEvent::MembershipChanged(Acknowledged::Promoted(id)));
         }
         answer
     }
@@ -205,7 +203,7 @@ impl Operator {
             let call = async move |node: Node<Sim>| node.member_remove(request).await;
             let answer = self.client.ask(call).await;
             if let Some(Ok(_)) = answer {
-                self.cluster().roster().acknowledge(Acknowledged::Removed(victim.id));
+                self.client.report(ClientEvent::MembershipChanged(Acknowledged::Removed(victim.id)));
             }
             match answer {
                 Some(Ok(_) | Err(ClientError::MemberNotFound)) => return Some(()),

@@ -1,0 +1,83 @@
+//! Membership: every member shows the list of members that follows from the entries it has applied. Every change that
+//! was acknowledged is in the log, and none is acknowledged that must be rejected.
+use crate::world::{
+    client::events::{ClientEvent, ClientObserver, Finding},
+    cluster::Cluster,
+    membership_log::{Acknowledged, Listed},
+};
+use detcd_core::{Member, MemberId, StateUpdate};
+use detcd_runtime_sim::Slot;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+#[derive(Clone, Default)]
+pub struct Membership(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    acknowledged: Vec<Acknowledged>,
+    compared: u64,
+}
+
+impl Membership {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Compares a member's list with the log's.
+    pub fn look(&self, cluster: &Cluster, slot: Slot, update: &StateUpdate) -> Option<String> {
+        let (applied, members) = (update.raft_status.applied, &update.view.members);
+        let expected = cluster.roster().at(applied)?;
+        self.lock().compared += 1;
+        let is_same = |(listed, member): (&Listed, &Member)| {
+            (listed.id, listed.is_learner, &listed.peer_urls)
+                == (member.id, member.is_learner, &member.peer_urls)
+        };
+        if members.len() == expected.len() && expected.iter().zip(members.iter()).all(is_same) {
+            return None;
+        }
+        let shown: String = members.iter().map(|it| describe(it.id, it.is_learner, &it.peer_urls)).collect();
+        let logged: String =
+            expected.iter().map(|it| describe(it.id, it.is_learner, &it.peer_urls)).collect();
+        Some(format!("m{} lists after {applied} entries{shown}, and the log says{logged}", slot + 1))
+    }
+
+    /// Finds an acknowledged change that is not in the log.
+    pub fn lost_change(&self, cluster: &Cluster) -> Option<String> {
+        let lost = *self.lock().acknowledged.iter().find(|&&change| !cluster.roster().contains(change))?;
+        Some(format!("an operator was told of {lost:?}, and the log does not say so"))
+    }
+
+    /// The number of compared lists.
+    pub fn compared(&self) -> u64 {
+        self.lock().compared
+    }
+}
+
+impl ClientObserver for Membership {
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
+        match event {
+            ClientEvent::Answering(answer) => {
+                Some(("membership", self.look(cluster, answer.member, answer.state)?))
+            }
+            ClientEvent::MembershipChanged(change) => {
+                self.lock().acknowledged.push(change);
+                None
+            }
+            ClientEvent::AddedAtOnce { url, added } if added.len() > 1 => {
+                Some(("membership", format!("{url} was added more than once: {added:?}")))
+            }
+            ClientEvent::PromotedBeforeStart(id) => {
+                Some(("readiness", format!("{id} was promoted and never started")))
+            }
+            ClientEvent::PromotedAtOnce([first, ..]) => {
+                Some(("readiness", format!("{first:?}, and it was never started")))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn describe(id: MemberId, is_learner: bool, peer_urls: &[String]) -> String {
+    let role = if is_learner { " (learner)" } else { "" };
+    format!(" {id}{role} at {}", peer_urls.join(","))
+}

@@ -1,0 +1,50 @@
+//! The options of a run: all that decides it besides the seed.
+use crate::plan::{profile::Profile, token::Engine};
+use detcd_core::SeededBugs;
+
+/// How a seed is run.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub engine: Engine,
+    pub profile: Profile,
+    pub bugs: SeededBugs,
+    /// Keep the transcript's text.
+    pub trace: bool,
+    /// Keep everything, for `Outcome::recording`.
+    pub record: bool,
+    /// Use triggered faults. Otherwise as many faults happen at random times.
+    pub aims: bool,
+    /// Also check causes: what a member must have on disk before it sends a message.
+    pub causes: bool,
+    /// Report a violation as soon as the transcript has this many events, to test the reporting.
+    pub canary: Option<u64>,
+    /// Compare every step of Raft with its specification.
+    pub spec: SpecChecks,
+}
+
+/// When Raft is compared with its specification.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SpecChecks {
+    /// As the plan says.
+    #[default]
+    Planned,
+    Always,
+    /// Always, and nothing else is checked.
+    Only,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            engine: Engine::default(),
+            profile: Profile::Swarm,
+            bugs: SeededBugs::NONE,
+            trace: false,
+            record: false,
+            aims: true,
+            causes: true,
+            canary: None,
+            spec: SpecChecks::Planned,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Calls a member's API with etcd's messages, and turns the responses into outcomes of the history.
+use detcd_core::ClientError;
+use detcd_driver::Node;
+use detcd_jepsen_like::history::{
+    ClientError as Refused, Outcome, RangeRequest, Request, Response, messages,
+};
+use detcd_proto::etcdserverpb as pb;
+use detcd_runtime_sim::Sim;
+
+pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
+    let response: Result<Response, ClientError> = match request {
+        Request::Range(request) if request.is_natural() && is_streamed(request) => {
+            stream(node, messages::range(request)).await.map(messages::ranged)
+        }
+        Request::Range(request) if request.range_end.is_empty() => {
+            node.range(messages::range(request)).await.map(messages::ranged)
+        }
+        Request::Range(request) => {
+            let encoded = node.range_encoded(messages::range(request)).await;
+            encoded.map(|response| messages::ranged(response.into_message()))
+        }
+        Request::Put(request) => node.put(messages::put(request)).await.map(messages::was_put),
+        Request::Delete(request) => node.delete_range(messages::delete(request)).await.map(messages::deleted),
+        Request::Txn(request) => node.txn(messages::txn(request)).await.map(messages::was_txn),
+        &Request::Compact { revision } => {
+            let request = pb::CompactionRequest { revision, physical: false };
+            node.compact(request).await.map(|response| messages::compacted(&response))
+        }
+        &Request::LeaseGrant { id, ttl } => {
+            let granted = node.lease_grant(pb::LeaseGrantRequest { id, ttl }).await;
+            granted.map(|response| messages::granted(&response))
+        }
+        &Request::LeaseRevoke { id } => {
+            let revoked = node.lease_revoke(pb::LeaseRevokeRequest { id }).await;
+            revoked.map(|response| messages::revoked(&response))
+        }
+    };
+    response.map_or_else(|error| Outcome::from_error(&error.to_string()), Outcome::Ok)
+}
+
+/// Takes members at their word: a write that was refused has no effect, or a check fails. With an etcd of unknown make, some
+/// of these errors leave that open.
+pub fn with_promise(outcome: Outcome) -> Outcome {
+    match outcome {
+        Outcome::Unknown(text) if ClientError::REFUSALS.iter().any(|error| error.message() == text) => {
+            Outcome::Failed(Refused::Other(text))
+        }
+        outcome => outcome,
+    }
+}
+
+/// Half of the ranges use RangeStream, which must give the same result.
+fn is_streamed(request: &RangeRequest) -> bool {
+    !request.range_end.is_empty() && request.key.iter().fold(0, |sum, byte| sum ^ byte) % 2 == 1
+}
+
+async fn stream(node: &Node<Sim>, request: pb::RangeRequest) -> Result<pb::RangeResponse, ClientError> {
+    let mut pieces = node.range_stream(request).await?;
+    let mut whole = pb::RangeResponse::default();
+    while let Some(piece) = pieces.next_piece().and_then(|piece| piece.range_response) {
+        let mut kvs = std::mem::take(&mut whole.kvs);
+        kvs.extend(piece.kvs);
+        whole = pb::RangeResponse { kvs, ..piece };
+    }
+    Ok(whole)
+}
+
+/// Renews a lease once. The outcome has the form of a grant, with the remaining time.
+pub async fn renew(node: &Node<Sim>, lease: i64) -> Outcome {
+    match node.lease_keep_alive(pb::LeaseKeepAliveRequest { id: lease }).await {
+        Ok(response) if response.ttl > 0 => {
+            let revision = response.header.map_or(0, |header| header.revision);
+            Outcome::Ok(Response::LeaseGrant { revision, id: lease, ttl: response.ttl })
+        }
+        Ok(_) => Outcome::Failed(Refused::LeaseNotFound),
+        Err(error) => Outcome::Unknown(error.to_string()),
+    }
+}

@@ -1,0 +1,95 @@
+//! Events that clients report. A client checks nothing itself: checkers observe these events, as invariants observe
+//! those of the world.
+use crate::world::{cluster::Cluster, membership_log::Acknowledged};
+use detcd_core::{MemberId, Moment, StateUpdate};
+use detcd_jepsen_like::{
+    check::lock::Granted,
+    history::{Outcome, Request},
+};
+use detcd_proto::etcdserverpb::{LeaseTimeToLiveResponse, StatusResponse, WatchResponse};
+use detcd_runtime_sim::Slot;
+use std::sync::Arc;
+
+/// A call of a member's API.
+#[derive(Clone)]
+pub enum Call {
+    Request(Arc<Request>),
+    /// Renews this lease.
+    KeepAlive(i64),
+}
+
+#[derive(Clone, Copy)]
+pub enum ClientEvent<'a> {
+    /// A client is about to send a call.
+    Sending(&'a Call),
+    /// A member is about to send its answer to a call. The answer may still be lost.
+    Answering(&'a Answer<'a>),
+    /// A client has the answer to a call, or has given up. `clocks` are those of the members at `sent_ns`.
+    Ended { call: &'a Call, sent_ns: u64, clocks: &'a [Moment], outcome: &'a Outcome },
+    /// A client is about to ask for a leadership transfer.
+    TransferringLeadership,
+    /// A member has told its status, in this life.
+    Status { member: Slot, life: u64, status: &'a StatusResponse },
+    /// A member has told the remaining time of a lease.
+    TimeToLive { lease: i64, sent_ns: u64, response: &'a LeaseTimeToLiveResponse },
+    /// The Lock or Election service has granted a turn to a lock client.
+    TurnGranted(&'a Granted),
+    /// The Election service has named the leader to a client that only observes.
+    LeaderNamed(&'a Granted),
+    /// A member has accepted a login.
+    LoggedIn { user: &'a str, is_right_password: bool },
+    /// The administrator is about to disable authentication.
+    DisablingAuth,
+    /// The administrator has enabled authentication again.
+    AuthEnabled,
+    /// A watcher has taken a reply from a member's stream with `watches` watches. `waiting` more replies are in it.
+    StreamRead { watcher: usize, watches: usize, waiting: usize },
+    /// A reply has arrived for a watch.
+    WatchReply(&'a WatchResponse),
+    /// A watcher leaves its stream, because a reply does not follow from those before it.
+    WatchBroken { watcher: usize, why: &'a str },
+    /// A member has acknowledged a membership change to the operator.
+    MembershipChanged(Acknowledged),
+    /// The operator has added one peer URL several times at once, and these additions were acknowledged.
+    AddedAtOnce { url: &'a str, added: &'a [Acknowledged] },
+    /// The promotion of a learner was acknowledged, before the operator started it.
+    PromotedBeforeStart(MemberId),
+    /// The operator has promoted several learners at once that it never starts, and these promotions were acknowledged.
+    PromotedAtOnce(&'a [Acknowledged]),
+}
+
+/// A member's answer to a call.
+pub struct Answer<'a> {
+    pub member: Slot,
+    pub life: u64,
+    pub call: &'a Call,
+    /// When the call reached the member.
+    pub arrived_ns: u64,
+    pub outcome: &'a Outcome,
+    /// The member's state at the answer.
+    pub state: &'a StateUpdate,
+    /// The call was a write that succeeded, and the member has led since it arrived.
+    pub led_write: bool,
+    /// The caller's name and the member's state when the call arrived, unless the caller is root.
+    pub user: Option<(&'a str, &'a StateUpdate)>,
+}
+
+/// The name of a broken rule, and how it was broken.
+pub type Finding = (&'static str, String);
+
+pub trait ClientObserver: Send + Sync {
+    /// Takes note of an event. Returns the violation that it shows, if any.
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding>;
+}
+
+/// The observers of a client, in the order in which they see each event.
+#[derive(Clone)]
+pub struct ClientObservers(pub Arc<[Box<dyn ClientObserver>]>);
+
+impl ClientObservers {
+    pub fn report(&self, event: ClientEvent<'_>, cluster: &Cluster) {
+        for (rule, text) in self.0.iter().filter_map(|observer| observer.observe(event, cluster)) {
+            cluster.handle().enter(|world| world.report_violation(rule, text));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Everything that one watcher was told, on all its streams. It says where the next stream has to begin.
+use crate::plan::watch::{Start, WatchOptions};
+use detcd_jepsen_like::check::watch::{Filter, Heard, Next};
+use detcd_proto::etcdserverpb::WatchResponse;
+use detcd_runtime_sim::Slot;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A watcher and everything that it was told.
+#[derive(Clone)]
+pub struct Watched {
+    wish: Arc<WatchOptions>,
+    inner: Arc<Mutex<Inner>>,
+}
+
+/// One stream as it was, for reports.
+#[derive(Clone, Debug)]
+pub struct Stream {
+    pub at_ns: u64,
+    pub member: Slot,
+    pub start_revision: i64,
+    pub replies: Vec<(u64, WatchResponse)>,
+}
+
+struct Inner {
+    heard: Heard,
+    /// How many streams were opened.
+    opened: u64,
+    /// Every stream, if they are kept.
+    streams: Option<Vec<Stream>>,
+}
+
+impl Watched {
+    pub fn new(wish: WatchOptions) -> Watched {
+        let filter = Filter {
+            key: wish.key.clone(),
+            range_end: wish.range_end.clone(),
+            no_puts: wish.no_puts,
+            no_deletes: wish.no_deletes,
+            prev_kv: wish.prev_kv,
+            fragment: wish.fragment,
+        };
+        let inner = Inner { heard: Heard::new(filter), opened: 0, streams: None };
+        Watched { wish: Arc::new(wish), inner: Arc::new(Mutex::new(inner)) }
+    }
+
+    /// Keeps every stream from now on.
+    pub fn keep_streams(&self) {
+        self.with(|inner| inner.streams = Some(Vec::new()));
+    }
+
+    pub fn take_streams(&self) -> Vec<Stream> {
+        self.with(|inner| inner.streams.take().unwrap_or_default())
+    }
+
+    /// A stream begins at a member with this revision and this compaction. Returns the revision to ask for; 0: from now
+    /// on.
+    pub fn opened(&self, at_ns: u64, member: Slot, revision: i64, compacted: i64) -> i64 {
+        let first = match self.wish.start {
+            Start::Now => 0,
+            Start::Past(back) => revision.saturating_sub(back).max(1),
+            Start::Future(ahead) => revision + ahead,
+        };
+        self.with(|inner| {
+            inner.opened += 1;
+            let start_revision = inner.heard.open(first, compacted);
+            if let Some(streams) = &mut inner.streams {
+                streams.push(Stream { at_ns, member, start_revision, replies: Vec::new() });
+            }
+            start_revision
+        })
+    }
+
+    /// A reply on the newest stream.
+    pub fn arrived(&self, at_ns: u64, reply: &WatchResponse) {
+        self.with(|inner| {
+            if let Some(stream) = inner.streams.as_mut().and_then(|streams| streams.last_mut()) {
+                stream.replies.push((at_ns, reply.clone()));
+            }
+        });
+    }
+
+    pub fn wish(&self) -> &WatchOptions {
+        &self.wish
+    }
+
+    /// The first revision of which the watcher was told nothing yet; 0 before the first stream.
+    pub fn next_revision(&self) -> i64 {
+        self.with(|inner| inner.heard.next_revision())
+    }
+
+    pub fn times_opened(&self) -> u64 {
+        self.with(|inner| inner.opened)
+    }
+
+    pub fn events(&self) -> u64 {
+        self.with(|inner| inner.heard.events().values().map(|events| events.len() as u64).sum())
+    }
+
+    pub fn read<T>(&self, f: impl FnOnce(&Heard) -> T) -> T {
+        self.with(|inner| f(&inner.heard))
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+        f(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Takes the next reply. False if a compaction has cancelled the watch; an error if the reply does not follow from
+    /// those before it.
+    pub fn hear(&self, reply: &WatchResponse) -> Result<bool, String> {
+        let next = self.with(|inner| inner.heard.hear(reply.into()));
+        next.map(|next| next == Next::GoesOn).map_err(|error| error.to_string())
+    }
+}
