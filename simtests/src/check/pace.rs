@@ -277,14 +277,11 @@ fn used(took_ns: u64, bound_ns: u64) -> &'static str {
 }
 
 fn term(cluster: &Cluster) -> Option<u64> {
-    let terms = cluster.living().into_iter().filter_map(|slot| Some(cluster.update(slot)?.raft_status.term));
-    terms.max()
+    cluster.updates().map(|(_, update)| update.raft_status.term).max()
 }
 
 fn committed(cluster: &Cluster) -> u64 {
-    let indexes =
-        cluster.living().into_iter().filter_map(|slot| Some(cluster.update(slot)?.raft_status.commit));
-    indexes.max().unwrap_or(0)
+    cluster.updates().map(|(_, update)| update.raft_status.commit).max().unwrap_or(0)
 }
 
 /// Unique, as every value of a run: a read shows which write it saw.

@@ -1,6 +1,7 @@
 //! The members of one run, with the driver and core that ship, and what the harness does to their machines.
 use super::{
     membership_log::{Listed, Roster},
+    shared::Shared,
     wal::{self, FOLDER},
 };
 use crate::plan::settings::Settings;
@@ -13,7 +14,7 @@ use detcd_proto::{
 use detcd_runtime_sim::{
     Keep, Nodes, Setup, Sim, Slot, World, WorldHandle, clock::Clock, founder, links::Weather, peer_url,
 };
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The harness's view of a machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +34,7 @@ pub struct Cluster {
     handle: WorldHandle,
     nodes: Nodes,
     settings: Arc<Settings>,
-    machines: Arc<Mutex<Vec<Machine>>>,
+    machines: Shared<Vec<Machine>>,
     roster: Roster,
     /// Clients use root's certificate, unless they log in.
     root: Caller,
@@ -66,7 +67,7 @@ impl Cluster {
             handle: handle.clone(),
             nodes,
             settings: Arc::new(settings),
-            machines: Arc::new(Mutex::new(machines)),
+            machines: Shared::new(machines),
             roster,
             root: Caller::default().with_name(ROOT),
             serves_when_ready: false,
@@ -100,21 +101,16 @@ impl Cluster {
     }
 
     fn machine(&self, slot: Slot) -> Machine {
-        self.machines.lock().unwrap_or_else(PoisonError::into_inner)[slot]
+        self.machines.lock()[slot]
     }
 
     fn edit_machine(&self, slot: Slot, edit: impl FnOnce(&mut Machine)) {
-        edit(&mut self.machines.lock().unwrap_or_else(PoisonError::into_inner)[slot]);
+        edit(&mut self.machines.lock()[slot]);
     }
 
     /// The members, as the log names them.
     pub fn roster(&self) -> &Roster {
         &self.roster
-    }
-
-    /// The peer URL of a machine.
-    pub fn url(&self, slot: Slot) -> String {
-        peer_url(slot)
     }
 
     pub fn slot_at(&self, member: &Listed) -> Option<Slot> {
@@ -274,6 +270,16 @@ impl Cluster {
     /// The latest state that the member has published.
     pub fn update(&self, slot: Slot) -> Option<Arc<StateUpdate>> {
         self.booted(slot).map(|(node, _)| node.latest())
+    }
+
+    /// The latest state of each living member that runs.
+    pub fn updates(&self) -> impl Iterator<Item = (Slot, Arc<StateUpdate>)> {
+        self.living().into_iter().filter_map(|slot| Some((slot, self.update(slot)?)))
+    }
+
+    /// Whether a check has reported a violation. The run need not go on then.
+    pub fn has_violation(&self) -> bool {
+        self.handle.enter(|world| !world.violations().is_empty())
     }
 
     /// Ends the run; see [`WorldHandle::end`].

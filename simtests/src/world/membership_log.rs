@@ -1,5 +1,6 @@
 //! The members of the cluster as its committed entries name them: a second implementation of the rules for membership
 //! changes. The operator picks members from it, and checkers compare the members' own lists with it.
+use crate::world::shared::Shared;
 use detcd_core::{MemberId, state::member_json};
 use detcd_proto::{
     Message as _,
@@ -8,7 +9,7 @@ use detcd_proto::{
 use detcd_runtime_sim::Slot;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// One member of a list, without the fields that members publish of themselves.
@@ -30,7 +31,7 @@ pub enum Acknowledged {
 }
 
 #[derive(Clone, Default)]
-pub struct Roster(Arc<Mutex<Inner>>);
+pub struct Roster(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -48,16 +49,12 @@ struct Inner {
 
 impl Roster {
     pub fn new(learners_max: usize) -> Roster {
-        Roster(Arc::new(Mutex::new(Inner { learners_max, ..Inner::default() })))
-    }
-
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Roster(Shared::new(Inner { learners_max, ..Inner::default() }))
     }
 
     /// Reads the next committed entry. `change` is its membership change, if it is one.
     pub fn committed(&self, index: u64, change: Option<&[u8]>) {
-        self.with(|inner| {
+        self.0.with(|inner| {
             inner.read = index;
             let change = change.and_then(|bytes| ConfChange::decode(bytes).ok());
             if let Some(change) = change.filter(|change| change.node_id != 0) {
@@ -71,13 +68,13 @@ impl Roster {
 
     /// The members after all committed entries that were read.
     pub fn newest(&self) -> List {
-        self.with(|inner| inner.newest())
+        self.0.lock().newest()
     }
 
     /// The voters for the entry at this index: by all changes before it, and without the last of them, which the leader
     /// need not have applied yet.
     pub fn voters_of(&self, index: u64) -> [Vec<MemberId>; 2] {
-        self.with(|inner| {
+        self.0.with(|inner| {
             let mut lists = inner.lists.range(..index).rev().map(|(_, list)| list.clone());
             let now = lists.next().unwrap_or_default();
             let before = lists.next().unwrap_or_else(|| now.clone());
@@ -90,7 +87,7 @@ impl Roster {
 
     /// The members after the entry at this index; None if it has not been read yet.
     pub fn at(&self, index: u64) -> Option<List> {
-        self.with(|inner| {
+        self.0.with(|inner| {
             let list = inner.lists.range(..=index).next_back().map(|(_, list)| list.clone());
             (index <= inner.read).then(|| list.unwrap_or_default())
         })
@@ -98,7 +95,7 @@ impl Roster {
 
     /// Whether the entries that were read contain this change.
     pub fn contains(&self, change: Acknowledged) -> bool {
-        self.with(|inner| {
+        self.0.with(|inner| {
             let mut members = inner.lists.values().flat_map(|list| list.iter());
             match change {
                 Acknowledged::Added(id) => members.any(|member| member.id == id),
@@ -110,11 +107,11 @@ impl Roster {
 
     /// A member is about to go on alone, or no longer is the only one.
     pub fn leave_alone(&self, slot: Option<Slot>) {
-        self.with(|inner| inner.alone = slot);
+        self.0.with(|inner| inner.alone = slot);
     }
 
     pub fn alone(&self) -> Option<Slot> {
-        self.with(|inner| inner.alone)
+        self.0.lock().alone
     }
 }
 

@@ -6,5 +6,6 @@ pub(crate) mod membership;
 pub mod membership_log;
 pub mod nemesis;
 pub mod origin;
+pub(crate) mod shared;
 pub mod wal;
 pub mod workload;

@@ -10,6 +10,7 @@ use crate::world::{
         events::{ClientEvent, ClientObserver, Finding},
     },
     cluster::Cluster,
+    shared::Shared,
 };
 use detcd_core::{StateUpdate, store::Record};
 use detcd_jepsen_like::history::{
@@ -17,11 +18,7 @@ use detcd_jepsen_like::history::{
 };
 use detcd_proto::etcdserverpb::AlarmMember;
 use detcd_runtime_sim::{Slot, transcript::Stir};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    hash::Hasher,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, hash::Hasher, sync::Arc};
 
 /// The client number of these reads in the history.
 pub const READER: u32 = 1_000;
@@ -31,7 +28,7 @@ pub type Made = BTreeMap<i64, Vec<Record>>;
 
 #[derive(Clone)]
 pub struct Chronicle {
-    inner: Arc<Mutex<Inner>>,
+    inner: Shared<Inner>,
     recorder: Recorder,
 }
 
@@ -46,10 +43,6 @@ struct Inner {
     looked: BTreeMap<Slot, (u64, i64)>,
     /// The newest revision that any member has shown.
     newest: i64,
-    /// The newest revision that deleted something.
-    deleted: i64,
-    /// Every compaction that any member has shown.
-    bounds: BTreeSet<i64>,
     /// The number of revisions that a second member has shown, too.
     compared: u64,
 }
@@ -57,44 +50,21 @@ struct Inner {
 impl Chronicle {
     /// Its reads are recorded in this history.
     pub fn new(recorder: Recorder) -> Chronicle {
-        Chronicle { inner: Arc::default(), recorder }
-    }
-
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+        Chronicle { inner: Shared::default(), recorder }
     }
 
     /// Compares a published state with those of other members. Returns the difference, if there is one.
     pub fn look(&self, member: Slot, life: u64, update: &StateUpdate) -> Option<String> {
-        self.with(|inner| inner.look(member, life, update, &self.recorder))
+        self.inner.with(|inner| inner.look(member, life, update, &self.recorder))
     }
 
     pub fn records(&self) -> Arc<Made> {
-        self.with(|inner| inner.records.clone())
-    }
-
-    pub fn newest(&self) -> i64 {
-        self.with(|inner| inner.newest)
-    }
-
-    /// The newest revision that deleted something; 0 if none did.
-    pub fn newest_delete(&self) -> i64 {
-        self.with(|inner| inner.deleted)
-    }
-
-    /// Every compaction that any member has shown.
-    pub fn bounds(&self) -> BTreeSet<i64> {
-        self.with(|inner| inner.bounds.clone())
-    }
-
-    /// The newest compaction that any member has shown; 0 before the first.
-    pub fn compacted(&self) -> i64 {
-        self.with(|inner| inner.bounds.last().copied().unwrap_or_default())
+        self.inner.lock().records.clone()
     }
 
     /// The number of revisions that several members have shown.
     pub fn compared(&self) -> u64 {
-        self.with(|inner| inner.compared)
+        self.inner.lock().compared
     }
 }
 
@@ -129,9 +99,6 @@ impl Inner {
                 member + 1
             ));
         }
-        if compacted > 0 {
-            self.bounds.insert(compacted);
-        }
         let before = self.looked.insert(member, (life, revision));
         let from = before.filter(|&(known, _)| known == life).map_or(1, |(_, revision)| revision) + 1;
         if from > revision {
@@ -155,9 +122,6 @@ impl Inner {
             sum.write(record.value());
             if at > newest {
                 records.entry(at).or_default().push(record.clone());
-                if record.is_tombstone() {
-                    self.deleted = at;
-                }
             }
         }
         for (at, records) in records.range(newest + 1..) {

@@ -11,9 +11,7 @@ use detcd_runtime_sim::Slot;
 pub async fn converge(cluster: &Cluster, deadline: u64) -> Option<String> {
     loop {
         let obstacle = obstacle(cluster)?;
-        if cluster.handle().now() >= deadline
-            || cluster.handle().enter(|world| !world.violations().is_empty())
-        {
+        if cluster.handle().now() >= deadline || cluster.has_violation() {
             return Some(obstacle);
         }
         cluster.handle().nap(20_000_000).await;

@@ -24,6 +24,7 @@
 use crate::world::{
     client::events::{Answer, Call, ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
+    shared::Shared,
 };
 use detcd_core::{KeyRange, Moment, Span, StateUpdate};
 use detcd_jepsen_like::{
@@ -32,10 +33,7 @@ use detcd_jepsen_like::{
 };
 use detcd_proto::etcdserverpb::LeaseTimeToLiveResponse;
 use detcd_runtime_sim::Slot;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most real time that passes while the slowest clock counts 1000.
 const SLOWEST_PERMILLE: u64 = 1_060;
@@ -46,7 +44,7 @@ const REVOCATION_NS: u64 = 1_000_000_000;
 const REFUSED_AGAIN: Span = Span::millis(500);
 
 #[derive(Clone, Default)]
-pub struct Leases(Arc<Mutex<Inner>>);
+pub struct Leases(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -124,14 +122,10 @@ pub struct Answered {
 }
 
 impl Leases {
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that bound
     /// their uncommitted entries, or since authentication began after the proposal.
     pub fn expect(&self, transfers: bool, clocks_stop: bool, refuses: bool) {
-        self.with(|inner| {
+        self.0.with(|inner| {
             inner.transferred |= transfers;
             inner.clocks_stop |= clocks_stop;
             inner.refuses |= refuses;
@@ -141,32 +135,32 @@ impl Leases {
     /// A client asked when the members' clocks showed `asked`, and was told that the lease has `ttl` seconds.
     pub fn promise(&self, lease: i64, asked: Vec<Moment>, ttl: i64) {
         let ttl = Span::secs(u64::try_from(ttl).unwrap_or(0));
-        self.with(|inner| inner.promises.promise(lease, nanoseconds(&asked), ttl.as_nanos()));
+        self.0.with(|inner| inner.promises.promise(lease, nanoseconds(&asked), ttl.as_nanos()));
     }
 
     /// The number of promises, and of leases whose end was seen.
     pub fn checked(&self) -> (u64, u64) {
-        self.with(|inner| (inner.promises.promises(), inner.promises.ended() as u64))
+        self.0.with(|inner| (inner.promises.promises(), inner.promises.ended() as u64))
     }
 
     /// A client is about to revoke a lease.
     pub fn revoke(&self, lease: i64) {
-        self.with(|inner| inner.promises.revoke(lease));
+        self.0.with(|inner| inner.promises.revoke(lease));
     }
 
     /// A client is about to ask for a leadership transfer.
     pub fn transfer(&self) {
-        self.with(|inner| inner.transferred = true);
+        self.0.with(|inner| inner.transferred = true);
     }
 
     /// A client is about to ask for a lease, or to renew it.
     pub fn ask(&self, lease: i64) {
-        self.with(|inner| *inner.open.entry(lease).or_default() += 1);
+        self.0.with(|inner| *inner.open.entry(lease).or_default() += 1);
     }
 
     /// The request is over; it can be applied until `until_ns`.
     pub fn asked(&self, lease: i64, until_ns: u64) {
-        self.with(|inner| {
+        self.0.with(|inner| {
             if let Some(open) = inner.open.get_mut(&lease) {
                 *open = open.saturating_sub(1);
             }
@@ -178,7 +172,7 @@ impl Leases {
     /// A client was told that there is no such lease, which a member had shown before the client asked. Returns why
     /// that is too early, given the members' clocks.
     fn denied(&self, lease: i64, clocks: &[Moment]) -> Option<String> {
-        let Early { passed, ttl } = self.with(|inner| inner.promises.early(lease, &nanoseconds(clocks)))?;
+        let Early { passed, ttl } = self.0.with(|inner| inner.promises.early(lease, &nanoseconds(clocks)))?;
         Some(format!(
             "somebody was told that lease {lease} is gone, and by no clock have more than {} of its {} ms passed",
             Span(passed).as_millis(),
@@ -188,7 +182,7 @@ impl Leases {
 
     /// A client asked at `asked_ns` and was told that the lease has time left. Returns why that cannot be.
     pub fn renewed(&self, lease: i64, asked_ns: u64) -> Option<String> {
-        let before = self.with(|inner| inner.promises.gone_before(lease, asked_ns))? / 1_000_000;
+        let before = self.0.with(|inner| inner.promises.gone_before(lease, asked_ns))? / 1_000_000;
         Some(format!(
             "lease {lease} was gone for {before} ms when somebody asked for it, and was told that it lives"
         ))
@@ -226,15 +220,15 @@ impl Leases {
     ) -> Option<Finding> {
         // One state of a member needs one look, however many answers it gives.
         let state = (answered.life, update.raft_status.applied);
-        let is_known = self.with(|inner| inner.placed.get(&answered.member) == Some(&state));
-        let early = || self.with(|inner| inner.early(update, answered, clocks));
+        let is_known = self.0.with(|inner| inner.placed.get(&answered.member) == Some(&state));
+        let early = || self.0.with(|inner| inner.early(update, answered, clocks));
         let early = if is_known { None } else { early().map(|text| ("lease-promise", text)) };
-        let late = || self.with(|inner| inner.late(update, answered)).map(|text| ("lease-late", text));
+        let late = || self.0.with(|inner| inner.late(update, answered)).map(|text| ("lease-late", text));
         let keys = || {
             if is_known {
                 return None;
             }
-            self.with(|inner| inner.placed.insert(answered.member, state));
+            self.0.with(|inner| inner.placed.insert(answered.member, state));
             misplaced(update).map(|text| ("lease-keys", format!("at m{}: {text}", answered.member + 1)))
         };
         early.or_else(late).or_else(keys)
@@ -244,7 +238,7 @@ impl Leases {
     pub fn overdue(&self, update: &StateUpdate, led_ns: u64, now_ns: u64, election: Span) -> Option<String> {
         let term = update.raft_status.term;
         update.view.leases.iter().find_map(|(&lease, granted)| {
-            let due = self.with(|inner| inner.due(lease, granted.ttl, (led_ns, term), now_ns, election));
+            let due = self.0.with(|inner| inner.due(lease, granted.ttl, (led_ns, term), now_ns, election));
             let late_ns = now_ns.checked_sub(due.at_ns + REVOCATION_NS)?;
             let (ttl, late) = (granted.ttl, late_ns / 1_000_000);
             let left = due.left(now_ns);
@@ -462,9 +456,8 @@ fn misplaced(update: &StateUpdate) -> Option<String> {
 pub async fn run_out(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) -> Option<String> {
     let (handle, election) = (cluster.handle(), cluster.settings().election);
     let (mut terms, mut led_ns, mut late_ns) = (Vec::new(), handle.now(), None);
-    while handle.enter(|world| world.violations().is_empty()) {
-        let updates: Vec<_> =
-            cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?))).collect();
+    while !cluster.has_violation() {
+        let updates: Vec<_> = cluster.updates().collect();
         let now_ns = handle.now();
         let raft_status: Vec<_> = updates
             .iter()

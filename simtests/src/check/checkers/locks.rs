@@ -6,13 +6,13 @@ use crate::world::{
         lock_client::{GUARDED, PREFIX},
     },
     cluster::Cluster,
+    shared::Shared,
 };
 use detcd_core::store::Record;
 use detcd_jepsen_like::check::{
     lock::{self, Granted, Keys, Violation},
     watch,
 };
-use std::sync::{Arc, Mutex, PoisonError};
 
 const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
 
@@ -49,20 +49,20 @@ fn made(records: &Made) -> watch::Made {
 
 /// The locks that members' services have granted in a run.
 #[derive(Clone, Default)]
-pub struct Turns(Arc<Mutex<Vec<Granted>>>);
+pub struct Turns(Shared<Vec<Granted>>);
 
 impl Turns {
     fn grant(&self, granted: Granted) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(granted);
+        self.0.lock().push(granted);
     }
 
     pub fn count(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
+        self.0.lock().len() as u64
     }
 
     /// The first lock that was granted to a key that was not the oldest.
     pub fn granted(&self, records: &Made) -> Option<String> {
-        let granted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let granted = self.0.lock();
         let (violations, _) = lock::check(&made(records), KEYS, &granted);
         let index = |violation: &Violation| match violation {
             Violation::Granted { index, .. } => Some(*index),

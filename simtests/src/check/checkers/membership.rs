@@ -4,13 +4,13 @@ use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
     membership_log::{Acknowledged, Listed},
+    shared::Shared,
 };
 use detcd_core::{Member, MemberId, StateUpdate};
 use detcd_runtime_sim::Slot;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 #[derive(Clone, Default)]
-pub struct Membership(Arc<Mutex<Inner>>);
+pub struct Membership(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -19,15 +19,11 @@ struct Inner {
 }
 
 impl Membership {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Compares a member's list with the log's.
     pub fn look(&self, cluster: &Cluster, slot: Slot, update: &StateUpdate) -> Option<String> {
         let (applied, members) = (update.raft_status.applied, &update.view.members);
         let expected = cluster.roster().at(applied)?;
-        self.lock().compared += 1;
+        self.0.lock().compared += 1;
         let is_same = |(listed, member): (&Listed, &Member)| {
             (listed.id, listed.is_learner, &listed.peer_urls)
                 == (member.id, member.is_learner, &member.peer_urls)
@@ -43,13 +39,13 @@ impl Membership {
 
     /// Finds an acknowledged change that is not in the log.
     pub fn lost_change(&self, cluster: &Cluster) -> Option<String> {
-        let lost = *self.lock().acknowledged.iter().find(|&&change| !cluster.roster().contains(change))?;
+        let lost = *self.0.lock().acknowledged.iter().find(|&&change| !cluster.roster().contains(change))?;
         Some(format!("an operator was told of {lost:?}, and the log does not say so"))
     }
 
     /// The number of compared lists.
     pub fn compared(&self) -> u64 {
-        self.lock().compared
+        self.0.lock().compared
     }
 }
 
@@ -60,7 +56,7 @@ impl ClientObserver for Membership {
                 Some(("membership", self.look(cluster, answer.member, answer.state)?))
             }
             ClientEvent::MembershipChanged(change) => {
-                self.lock().acknowledged.push(change);
+                self.0.lock().acknowledged.push(change);
                 None
             }
             ClientEvent::AddedAtOnce { url, added } if added.len() > 1 => {

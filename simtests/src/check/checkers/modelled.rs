@@ -9,6 +9,7 @@ use crate::{
     check::reference::{Lease, Model, Revision, Row, backend::Backend},
     world::cluster::Cluster,
     world::origin::Beginning,
+    world::shared::Shared,
     world::wal::CHECKPOINTS,
 };
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use detcd_runtime_sim::Slot;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::{self, Display},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// States that are collected during the storm.
@@ -32,7 +33,7 @@ const SAMPLES: u64 = 8;
 pub struct Modelled {
     /// The backend file with which every member began, if the log does not lead to its content.
     start: Option<Arc<Backend>>,
-    samples: Arc<Mutex<Vec<Sample>>>,
+    samples: Shared<Vec<Sample>>,
 }
 
 /// A state of a member.
@@ -80,7 +81,7 @@ impl Modelled {
                 break;
             }
             if let Some(update) = cluster.update(slot) {
-                let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut samples = self.samples.lock();
                 samples.push(Sample::published(slot, update));
             }
         }
@@ -89,7 +90,7 @@ impl Modelled {
     /// Compares all states with the model, which applies `log`. The members must have converged. Returns the number of
     /// compared states, or the first difference.
     pub fn compare(&self, cluster: &Cluster, log: &BTreeMap<u64, Entry>) -> Result<u64, String> {
-        let mut samples = std::mem::take(&mut *self.samples.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut samples = std::mem::take(&mut *self.samples.lock());
         samples.extend(last_states(cluster));
         samples.extend(checkpoints(cluster));
         samples.sort_by_key(|sample| sample.index);
@@ -135,7 +136,7 @@ fn ttl_secs_min(election_ns: u64) -> i64 {
 
 /// The current states of all members, and a snapshot of the first one.
 fn last_states(cluster: &Cluster) -> Vec<Sample> {
-    let updates = cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?)));
+    let updates = cluster.updates();
     let mut samples: Vec<Sample> = updates.map(|(slot, update)| Sample::published(slot, update)).collect();
     if let Some(Sample { index, who, state: State::Published(update) }) = samples.first() {
         let state = State::Stored(stored(&update.view, &update.log_position));

@@ -10,6 +10,7 @@ use crate::world::{
         restricted_user::KEYS,
     },
     cluster::Cluster,
+    shared::Shared,
 };
 use detcd_core::{
     KeyRange, StateUpdate,
@@ -17,13 +18,10 @@ use detcd_core::{
 };
 use detcd_jepsen_like::history::{ClientError, Outcome, Request, TxnRequest};
 use detcd_proto::authpb::permission::Type;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
-pub struct Permits(Arc<Mutex<Inner>>);
+pub struct Permits(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -44,19 +42,15 @@ struct Asked<'a> {
 }
 
 impl Permits {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The number of checked answers.
     pub fn checked(&self) -> u64 {
-        self.lock().checked
+        self.0.lock().checked
     }
 
     /// Compares a member's table with that of other members.
     fn look(&self, update: &StateUpdate) -> Option<String> {
         let table = &update.view.auth;
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let known = inner.tables.entry(table.revision()).or_insert_with(|| table.clone());
         (!is_same(known, table)).then(|| {
             format!("two members show different users or roles at auth revision {}", table.revision())
@@ -65,7 +59,7 @@ impl Permits {
 
     /// Checks an answer against the permissions.
     fn check(&self, asked: &Asked<'_>) -> Option<String> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let (before, after) = (&asked.before.view.auth, &asked.after.view.auth);
         let needs = needs(asked.request)?;
         let was_on = before.is_enabled() && after.is_enabled() && asked.arrived_ns > inner.off_until;
@@ -110,8 +104,8 @@ impl ClientObserver for Permits {
             ClientEvent::LoggedIn { user, is_right_password: false } => {
                 return Some(("auth", format!("{user} logged in with a wrong password")));
             }
-            ClientEvent::DisablingAuth => self.lock().off_until = u64::MAX,
-            ClientEvent::AuthEnabled => self.lock().off_until = cluster.handle().now(),
+            ClientEvent::DisablingAuth => self.0.lock().off_until = u64::MAX,
+            ClientEvent::AuthEnabled => self.0.lock().off_until = cluster.handle().now(),
             _ => {}
         }
         None

@@ -5,22 +5,20 @@ use super::difference::difference;
 use crate::{
     world::cluster::Cluster,
     world::origin::Beginning,
+    world::shared::Shared,
     world::wal::{FOLDER, Record, is_log, read, records},
 };
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_proto::raftpb;
 use detcd_runtime_sim::{Slot, World, observer};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 type Log = BTreeMap<u64, raftpb::Entry>;
 
 #[derive(Clone, Default)]
 pub struct Rebuilt {
     /// The newest entry that each member wrote at each index.
-    logs: Arc<Mutex<BTreeMap<Slot, Log>>>,
+    logs: Shared<BTreeMap<Slot, Log>>,
     /// Entries committed before the run.
     past: Arc<Log>,
     /// The state after `past`, if its entries alone do not lead there.
@@ -32,11 +30,11 @@ impl Rebuilt {
     pub fn behind(beginning: &Beginning) -> Rebuilt {
         let past = beginning.entries.iter().map(|entry| (entry.index, entry.clone())).collect();
         let view = beginning.view.clone().map(Arc::new);
-        Rebuilt { logs: Arc::default(), past: Arc::new(past), view }
+        Rebuilt { logs: Shared::default(), past: Arc::new(past), view }
     }
 
     fn appending(&self, member: Slot, bytes: &[u8]) {
-        let (records, mut logs) = (records(bytes), self.logs.lock().unwrap_or_else(PoisonError::into_inner));
+        let (records, mut logs) = (records(bytes), self.logs.lock());
         let log = logs.entry(member).or_default();
         for (index, term) in records.iter().filter_map(Record::checkpoint) {
             // A checkpoint from the leader replaces a log that does not lead to it.
@@ -55,7 +53,7 @@ impl Rebuilt {
     /// The last writes may be lost, and the entries that they had replaced may be there again.
     fn booting(&self, member: Slot, world: &World) {
         if let Some(Some(there)) = read(world.disk(member).cached(FOLDER)) {
-            let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut logs = self.logs.lock();
             let log = logs.entry(member).or_default();
             log.split_off(&(there.last_index() + 1));
             log.extend(there.entries.into_iter().map(|entry| (entry.index, entry)));
@@ -64,9 +62,8 @@ impl Rebuilt {
 
     /// Every entry that the members have applied, if some member wrote all of them. The members must have converged.
     pub fn log(&self, cluster: &Cluster) -> Option<BTreeMap<u64, raftpb::Entry>> {
-        let logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
-        let updates: Vec<_> =
-            cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?))).collect();
+        let logs = self.logs.lock();
+        let updates: Vec<_> = cluster.updates().collect();
         let applied = updates.first()?.1.raft_status.applied;
         // Members with the same applied index have the same log, but one that received a checkpoint has not written all
         // of it. A member that is cut off for good may have written entries that no other has.
@@ -93,7 +90,7 @@ impl Rebuilt {
         }
         let view = state.view();
         let applied = log.len() as u64;
-        let mut updates = cluster.living().into_iter().filter_map(|slot| Some((slot, cluster.update(slot)?)));
+        let mut updates = cluster.updates();
         let (slot, update) = updates.find(|(_, update)| update.raft_status.applied == applied)?;
         let parts = Shown::of(&view).differs(&Shown::of(&update.view))?;
         let name = format!("m{}", slot + 1);
@@ -107,8 +104,7 @@ impl Rebuilt {
 /// Compares the states of all members with the same applied index, learners and compactions included.
 pub fn same_everywhere(cluster: &Cluster) -> Option<String> {
     let mut first: Option<(String, Arc<StateUpdate>, Shown)> = None;
-    for slot in cluster.living() {
-        let Some(update) = cluster.update(slot) else { continue };
+    for (slot, update) in cluster.updates() {
         let (name, applied, shown) =
             (format!("m{}", slot + 1), update.raft_status.applied, Shown::of(&update.view));
         match &first {

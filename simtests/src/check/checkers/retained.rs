@@ -3,19 +3,15 @@
 //! proposed.
 use crate::{
     plan::auto_compaction::AutoCompaction,
-    world::{
-        cluster::read_clocks,
-        wal::{Record, is_log, records},
-    },
+    world::cluster::read_clocks,
+    world::shared::Shared,
+    world::wal::{Record, is_log, records},
 };
 use detcd_core::{Config, Moment, Span, state::State};
 use detcd_jepsen_like::history::{History, Operation, Request};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest, raftpb};
 use detcd_runtime_sim::{World, observer};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The revisions that clients have asked to compact.
 pub fn compactions(history: &History) -> BTreeSet<i64> {
@@ -27,7 +23,7 @@ pub fn compactions(history: &History) -> BTreeSet<i64> {
 }
 
 #[derive(Clone, Default)]
-pub struct Retained(Arc<Mutex<Inner>>);
+pub struct Retained(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -39,18 +35,14 @@ struct Inner {
 }
 
 impl Retained {
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// The compactions that there may have been.
     pub fn bounds(&self) -> BTreeSet<i64> {
-        self.with(|inner| inner.bounds.clone())
+        self.0.lock().bounds.clone()
     }
 
     /// The number of checked compactions.
     pub fn checked(&self) -> u64 {
-        self.with(|inner| inner.checked)
+        self.0.lock().checked
     }
 
     /// `log` has all committed entries, and `history` the clients' requests.
@@ -62,7 +54,7 @@ impl Retained {
         history: &History,
     ) -> Option<String> {
         let asked = compactions(history);
-        self.with(|inner| {
+        self.0.with(|inner| {
             let mut state = State::new(config);
             let mut made: BTreeMap<i64, &Vec<Moment>> = BTreeMap::new();
             for (&index, entry) in log {
@@ -100,7 +92,7 @@ impl Retained {
         for entry in records(bytes).iter().filter_map(Record::entry) {
             let request = InternalRaftRequest::decode(entry.data.clone().unwrap_or_default());
             let compaction = request.ok().and_then(|request| request.compaction);
-            self.with(|inner| {
+            self.0.with(|inner| {
                 inner.bounds.extend(compaction.map(|compaction| compaction.revision));
                 inner.written.entry((entry.term, entry.index)).or_insert_with(|| read_clocks(world));
             });

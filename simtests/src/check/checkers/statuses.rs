@@ -3,16 +3,14 @@
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
+    shared::Shared,
 };
 use detcd_proto::etcdserverpb::StatusResponse;
 use detcd_runtime_sim::Slot;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
-pub struct Statuses(Arc<Mutex<Inner>>);
+pub struct Statuses(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -24,19 +22,15 @@ struct Inner {
 const NAMES: [&str; 4] = ["term", "commit index", "applied index", "revision"];
 
 impl Statuses {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn checked(&self) -> u64 {
-        self.lock().checked
+        self.0.lock().checked
     }
 
     /// Checks a status. Those of one member must come in order.
     fn check(&self, member: Slot, life: u64, status: &StatusResponse) -> Option<String> {
         let revision = status.header.map_or(0, |header| header.revision).cast_unsigned();
         let told = [status.raft_term, status.raft_index, status.raft_applied_index, revision];
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.checked += 1;
         let before = inner.told.insert(member, (life, told)).filter(|(known, _)| *known == life);
         let name = format!("m{}", member + 1);
@@ -56,7 +50,7 @@ impl ClientObserver for Statuses {
                 return Some(("status", self.check(member, life, status)?));
             }
             // The poller's other answers count as work here, and other checkers check them.
-            ClientEvent::TimeToLive { .. } | ClientEvent::LeaderNamed(_) => self.lock().checked += 1,
+            ClientEvent::TimeToLive { .. } | ClientEvent::LeaderNamed(_) => self.0.lock().checked += 1,
             _ => {}
         }
         None

@@ -45,7 +45,7 @@ pub async fn hear_out(
     let deadline = handle.now() + 3_000_000_000;
     for (number, watched) in (first_number..).zip(watched) {
         while !has_reached(watched, revision, &records, &compactions()) {
-            if handle.now() >= deadline || handle.enter(|world| !world.violations().is_empty()) {
+            if handle.now() >= deadline || cluster.has_violation() {
                 let next = watched.next_revision();
                 return Some(format!("watcher {number} waits for revision {next}, and {revision} was made"));
             }

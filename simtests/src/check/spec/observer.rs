@@ -1,16 +1,13 @@
 //! Follows the members of a run.
 use super::{CHECKER, Log, Server, Unmet, explain, messages::leaves, next::Next};
-use crate::{check::invariants::LOST_CHECKPOINTS, world::membership_log::Roster};
+use crate::{check::invariants::LOST_CHECKPOINTS, world::membership_log::Roster, world::shared::Shared};
 use detcd_core::{
     MemberId,
     raft::trace::{Point, Step},
 };
 use detcd_proto::raftpb::Message;
 use detcd_runtime_sim::{Slot, World, event::kind_name, observer};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
 /// Parts of a member's notes that it cannot read its newest checkpoint, and starts from older data.
 const OLDER_STARTS: [&str; 2] = ["store from snapshot instead", "from its beginning instead"];
@@ -136,11 +133,11 @@ pub struct TracedStep {
 
 /// Keeps every step for an export.
 #[derive(Clone, Default)]
-pub struct StepRecorder(Arc<Mutex<Vec<TracedStep>>>);
+pub struct StepRecorder(Shared<Vec<TracedStep>>);
 
 impl StepRecorder {
     pub fn take(&self) -> Vec<TracedStep> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -149,7 +146,7 @@ observer! {
         Stepped { member, steps } => {
             let id = world.id_of(member).0;
             let steps = steps.iter().map(|step| TracedStep { member, id, step: step.clone() });
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(steps);
+            self.0.lock().extend(steps);
         }
     }
 }

@@ -11,23 +11,24 @@ use crate::{
         Short, ShortOutcome,
         watcher::{Stream, Watched},
     },
+    world::shared::Shared,
     world::wal::{FOLDER, Record, is_log, records},
 };
 use detcd_driver::recorder::{MemorySink, Recording as LifeRecording};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
 use detcd_runtime_sim::{Recorded, Slot, World, WorldHandle, observer};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 pub struct RunRecorder {
     plan: String,
-    raft_statuses: Arc<Mutex<Vec<RaftStatus>>>,
+    raft_statuses: Shared<Vec<RaftStatus>>,
     raft_steps: StepRecorder,
     lives: Lives,
 }
 
 /// The recorded lives of all members, in the order of their starts.
-type Lives = Arc<Mutex<Vec<(Slot, MemorySink)>>>;
+type Lives = Shared<Vec<(Slot, MemorySink)>>;
 
 /// The size of a part of a life that can be replayed alone.
 const GROUP_BYTES: usize = 256 << 10;
@@ -35,7 +36,7 @@ const GROUP_BYTES: usize = 256 << 10;
 impl RunRecorder {
     /// The world must keep its events.
     pub fn begin(handle: &WorldHandle, plan: String) -> RunRecorder {
-        let raft_statuses = Arc::<Mutex<Vec<RaftStatus>>>::default();
+        let raft_statuses = Shared::<Vec<RaftStatus>>::default();
         let observer = RaftStatusObserver { last: Vec::new(), raft_statuses: raft_statuses.clone() };
         let raft_steps = StepRecorder::default();
         let lives = Lives::default();
@@ -46,7 +47,7 @@ impl RunRecorder {
             world.traces_raft = true;
             world.record_life = Some(Arc::new(move |member| {
                 let sink = MemorySink::new(GROUP_BYTES);
-                recorded.lock().unwrap_or_else(PoisonError::into_inner).push((member, sink.clone()));
+                recorded.lock().push((member, sink.clone()));
                 LifeRecording { sink: Box::new(sink), hidden_by: None }
             }));
         });
@@ -63,8 +64,7 @@ impl RunRecorder {
         watched: &[Watched],
     ) -> Recording {
         let events = world.take_events().unwrap_or_default();
-        let raft_statuses =
-            std::mem::take(&mut *self.raft_statuses.lock().unwrap_or_else(PoisonError::into_inner));
+        let raft_statuses = std::mem::take(&mut *self.raft_statuses.lock());
         let watchers = (FIRST_WATCHER..).zip(watched).map(|(number, watched)| watcher(number, watched));
         Recording {
             format: FORMAT,
@@ -88,7 +88,7 @@ impl RunRecorder {
 }
 
 fn lives(lives: &Lives) -> Vec<MemberFile> {
-    let lives = lives.lock().unwrap_or_else(PoisonError::into_inner);
+    let lives = lives.lock();
     let files = |(member, sink): &(Slot, MemorySink)| {
         let member = *member;
         sink.files().into_iter().map(move |(name, content)| MemberFile { member, name, content })
@@ -220,7 +220,7 @@ fn heard(at: u64, reply: &WatchResponse) -> Reply {
 /// Follows the Raft status of each member by what it writes and sends.
 struct RaftStatusObserver {
     last: Vec<RaftStatus>,
-    raft_statuses: Arc<Mutex<Vec<RaftStatus>>>,
+    raft_statuses: Shared<Vec<RaftStatus>>,
 }
 
 impl RaftStatusObserver {
@@ -234,7 +234,7 @@ impl RaftStatusObserver {
         if after != before {
             after.at = world.now();
             self.last[member] = after;
-            self.raft_statuses.lock().unwrap_or_else(PoisonError::into_inner).push(after);
+            self.raft_statuses.lock().push(after);
         }
     }
 

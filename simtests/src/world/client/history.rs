@@ -1,12 +1,12 @@
 //! The history of the requests of all clients, for the linearizability checker and for reports.
+use crate::world::shared::Shared;
 use detcd_jepsen_like::history::{History, OpId, Operation, Outcome, Request};
 use detcd_runtime_sim::WorldHandle;
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The history of all clients. Its clock counts events, so no two have the same time.
 #[derive(Clone, Default)]
 pub struct Recorder {
-    recorded: Arc<Mutex<Recorded>>,
+    recorded: Shared<Recorded>,
     /// Set if simulated times are recorded too.
     handle: Option<WorldHandle>,
 }
@@ -33,7 +33,7 @@ impl Recorder {
 
     fn with<T>(&self, f: impl FnOnce(&mut Recorded) -> T) -> T {
         let now = self.handle.as_ref().map(WorldHandle::now);
-        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.recorded.lock();
         recorded.clock += 1;
         let result = f(&mut recorded);
         if let Some(now) = now {

@@ -12,19 +12,17 @@ use super::{
 };
 use crate::{
     plan::watch::{Reading, cancel, progress},
-    world::{cluster::Cluster, flag::Flag},
+    world::cluster::Cluster,
+    world::flag::Flag,
+    world::shared::Shared,
 };
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot};
-use std::{
-    collections::VecDeque,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::VecDeque, fmt, sync::Arc};
 
 /// The client's end of a stream: replies in the order in which they were sent.
-type Line = Arc<Mutex<VecDeque<WatchResponse>>>;
+type Line = Shared<VecDeque<WatchResponse>>;
 
 const REST_PIECE_NS: u64 = 50_000_000;
 
@@ -127,7 +125,7 @@ impl Watcher {
                     let arrival = (world.now() + way.draw(&mut rng)).max(last_arrival + 1);
                     last_arrival = arrival;
                     world.after(arrival - world.now(), move |_| {
-                        line.lock().unwrap_or_else(PoisonError::into_inner).push_back(reply);
+                        line.lock().push_back(reply);
                     });
                 });
             }
@@ -152,7 +150,7 @@ impl Watcher {
         loop {
             let broken = end.until(&handle, handle.now() + 15_000_000).await.is_some();
             loop {
-                let reply = line.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                let reply = line.lock().pop_front();
                 let Some(reply) = reply else { break };
                 self.note(format_args!("< {}", ShortReply(&reply)));
                 for (at, (lane, watched)) in lanes.iter_mut().zip(&self.watched).enumerate() {

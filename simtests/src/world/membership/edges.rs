@@ -3,12 +3,12 @@ use super::{Operator, pick};
 use crate::{
     world::client::{Client, events::ClientEvent},
     world::membership_log::{Acknowledged, Listed},
+    world::shared::Shared,
 };
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::Sim;
-use std::sync::{Arc, Mutex, PoisonError};
+use detcd_runtime_sim::{Sim, peer_url};
 
 /// One of several requests that are sent at the same time.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ impl Operator {
     /// Sends all commands within `spread_ns` to random members, and returns those that succeeded.
     async fn send_all(&mut self, commands: Vec<Command>, spread_ns: u64) -> Vec<Acknowledged> {
         let cluster = self.cluster();
-        let (answers, sent) = (Arc::<Mutex<Vec<Option<Acknowledged>>>>::default(), commands.len());
+        let (answers, sent) = (Shared::<Vec<Option<Acknowledged>>>::default(), commands.len());
         for command in commands {
             self.switch_member();
             let mut sender: Client = self.client.another();
@@ -65,11 +65,11 @@ impl Operator {
                 if let Some(done) = done {
                     sender.report(ClientEvent::MembershipChanged(done));
                 }
-                answers.lock().unwrap_or_else(PoisonError::into_inner).push(done);
+                answers.lock().push(done);
             });
         }
         loop {
-            let answers = answers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let answers = answers.lock().clone();
             if answers.len() == sent {
                 return answers.into_iter().flatten().collect();
             }
@@ -101,9 +101,9 @@ impl Operator {
     pub(super) async fn add_at_same_urls(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
         let cluster = self.cluster();
         let slot = pick(&cluster.free_slots(), choice)?;
-        let add = Command::Add { url: cluster.url(slot), is_learner: choice.is_multiple_of(2) };
+        let add = Command::Add { url: peer_url(slot), is_learner: choice.is_multiple_of(2) };
         let added = self.send_all(vec![add; 2 + (choice % 3) as usize], BEHIND_NS).await;
-        self.client.report(ClientEvent::AddedAtOnce { url: &cluster.url(slot), added: &added });
+        self.client.report(ClientEvent::AddedAtOnce { url: &peer_url(slot), added: &added });
         self.add(slot, choice.is_multiple_of(2), choice, stopped).await
     }
 

@@ -11,7 +11,7 @@ use crate::plan::membership::{MembershipChange, Step};
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Event, Happening, Sim, Slot};
+use detcd_runtime_sim::{Event, Happening, Sim, Slot, peer_url};
 
 /// Carries out the steps in order.
 pub struct Operator {
@@ -98,7 +98,7 @@ impl Operator {
                 let victim = self.victim(leader, choice)?;
                 let slot = pick(&cluster.free_slots(), choice)?;
                 self.add(slot, true, choice, stopped).await?;
-                let url = cluster.url(slot);
+                let url = peer_url(slot);
                 let new = pick(&self.listed(|member| member.peer_urls.contains(&url)), 0)?;
                 self.promote(new.id, stopped).await?;
                 self.remove(victim, stopped).await
@@ -150,7 +150,7 @@ impl Operator {
     }
 
     async fn join(&mut self, slot: Slot, learner: bool, stopped: &impl Fn() -> bool) -> Option<MemberId> {
-        let url = self.cluster().url(slot);
+        let url = peer_url(slot);
         for _ in 0..TRIES {
             // An earlier attempt may have succeeded meanwhile.
             if let Some(found) = pick(&self.listed(|member| member.peer_urls.contains(&url)), 0) {

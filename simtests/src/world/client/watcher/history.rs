@@ -1,15 +1,18 @@
 //! Everything that one watcher was told, on all its streams. It says where the next stream has to begin.
-use crate::plan::watch::{Start, WatchOptions};
+use crate::{
+    plan::watch::{Start, WatchOptions},
+    world::shared::Shared,
+};
 use detcd_jepsen_like::check::watch::{Filter, Heard, Next};
 use detcd_proto::etcdserverpb::WatchResponse;
 use detcd_runtime_sim::Slot;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A watcher and everything that it was told.
 #[derive(Clone)]
 pub struct Watched {
     wish: Arc<WatchOptions>,
-    inner: Arc<Mutex<Inner>>,
+    inner: Shared<Inner>,
 }
 
 /// One stream as it was, for reports.
@@ -40,16 +43,16 @@ impl Watched {
             fragment: wish.fragment,
         };
         let inner = Inner { heard: Heard::new(filter), opened: 0, streams: None };
-        Watched { wish: Arc::new(wish), inner: Arc::new(Mutex::new(inner)) }
+        Watched { wish: Arc::new(wish), inner: Shared::new(inner) }
     }
 
     /// Keeps every stream from now on.
     pub fn keep_streams(&self) {
-        self.with(|inner| inner.streams = Some(Vec::new()));
+        self.inner.with(|inner| inner.streams = Some(Vec::new()));
     }
 
     pub fn take_streams(&self) -> Vec<Stream> {
-        self.with(|inner| inner.streams.take().unwrap_or_default())
+        self.inner.with(|inner| inner.streams.take().unwrap_or_default())
     }
 
     /// A stream begins at a member with this revision and this compaction. Returns the revision to ask for; 0: from now
@@ -60,7 +63,7 @@ impl Watched {
             Start::Past(back) => revision.saturating_sub(back).max(1),
             Start::Future(ahead) => revision + ahead,
         };
-        self.with(|inner| {
+        self.inner.with(|inner| {
             inner.opened += 1;
             let start_revision = inner.heard.open(first, compacted);
             if let Some(streams) = &mut inner.streams {
@@ -72,7 +75,7 @@ impl Watched {
 
     /// A reply on the newest stream.
     pub fn arrived(&self, at_ns: u64, reply: &WatchResponse) {
-        self.with(|inner| {
+        self.inner.with(|inner| {
             if let Some(stream) = inner.streams.as_mut().and_then(|streams| streams.last_mut()) {
                 stream.replies.push((at_ns, reply.clone()));
             }
@@ -85,29 +88,25 @@ impl Watched {
 
     /// The first revision of which the watcher was told nothing yet; 0 before the first stream.
     pub fn next_revision(&self) -> i64 {
-        self.with(|inner| inner.heard.next_revision())
+        self.inner.lock().heard.next_revision()
     }
 
     pub fn times_opened(&self) -> u64 {
-        self.with(|inner| inner.opened)
+        self.inner.lock().opened
     }
 
     pub fn events(&self) -> u64 {
-        self.with(|inner| inner.heard.events().values().map(|events| events.len() as u64).sum())
+        self.inner.with(|inner| inner.heard.events().values().map(|events| events.len() as u64).sum())
     }
 
     pub fn read<T>(&self, f: impl FnOnce(&Heard) -> T) -> T {
-        self.with(|inner| f(&inner.heard))
-    }
-
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        f(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+        self.inner.with(|inner| f(&inner.heard))
     }
 
     /// Takes the next reply. False if a compaction has cancelled the watch; an error if the reply does not follow from
     /// those before it.
     pub fn hear(&self, reply: &WatchResponse) -> Result<bool, String> {
-        let next = self.with(|inner| inner.heard.hear(reply.into()));
+        let next = self.inner.with(|inner| inner.heard.hear(reply.into()));
         next.map(|next| next == Next::GoesOn).map_err(|error| error.to_string())
     }
 }
