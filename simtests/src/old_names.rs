@@ -2,8 +2,7 @@
 pub use crate::{
     check::checkers as judge,
     plan::{
-        auto_compaction as upkeep,
-        auto_compaction::AutoCompaction as Upkeep,
+        auto_compaction::{self as upkeep, AutoCompaction as Upkeep},
         faults::{
             Action as Jaw, Fault as Strike, FaultKind as Trouble, FinalFault as LastBlow,
             PermanentFailures as Doom, TriggeredFault as Trap,

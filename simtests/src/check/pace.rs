@@ -1,4 +1,4 @@
-//! Health: after everything has healed, a cluster without faults keeps the pace that its settings allow. A window that
+//! Pace: after everything has healed, a cluster without faults keeps the pace that its settings allow. A window that
 //! does not open again, or a batch of one, breaks no rule of consistency and costs only time.
 //!
 //! For this stretch links and disks lose their rare long delays, so the slowest possible run of a working cluster can
@@ -37,12 +37,12 @@ observer! {
 pub struct Bound {
     followers: u64,
     heartbeat_ns: u64,
-    /// One way between members.
+    /// The mean and the longest time of one way between members.
     link_ns: u64,
     link_ns_max: u64,
-    /// One write to the log, durable.
+    /// The mean time of one durable write to the log.
     write_ns: u64,
-    /// From a client to the leader and back.
+    /// The longest time from a client to the leader and back.
     client_ns_max: u64,
     message_bytes: u64,
     window: u64,
@@ -77,8 +77,8 @@ impl Bound {
         self.client_ns_max + leader_ns.max(self.followers_ns(burst))
     }
 
-    /// The time in which followers write all of it. The first requests fill a window of their own. A follower may finish
-    /// another write before the one that counts.
+    /// The time in which followers write all of it. The first requests fill a window of their own. A follower may
+    /// finish another write before the one that counts.
     fn followers_ns(&self, burst: Burst) -> u64 {
         let windows = burst.parts(self.message_bytes).div_ceil(self.window) + 1;
         let all_ns = windows * 2 * (self.link_ns + self.write_ns) + self.segments_ns(burst);
@@ -95,6 +95,7 @@ impl Bound {
         self.client_ns_max + if self.followers > 0 { 4 * self.link_ns_max } else { 0 }
     }
 
+    /// The most messages needed.
     /// Each entry may travel alone, and so may the news that it is committed; each append is answered. The answer to a
     /// heartbeat may cause one more append.
     pub fn messages(&self, requests: u64, took_ns: u64) -> u64 {
@@ -103,7 +104,7 @@ impl Bound {
     }
 }
 
-/// The most that waits for a quorum at the end of a storm, and its smallest entries.
+/// The most bytes that wait for a quorum at the end of a storm, and the size of the smallest entries among them.
 const BACKLOG_BYTES: u64 = 100_000;
 const SMALL_ENTRY_BYTES: u64 = 40;
 
@@ -114,10 +115,10 @@ pub fn backlog_ns(plan: &Plan) -> u64 {
     Bound::of(plan, CLIENT_LINK).followers_ns(burst)
 }
 
-/// For entries that the cluster writes by itself, such as the end of a lease.
+/// Additional messages for entries that the cluster writes by itself, such as the end of a lease.
 const SLACK_MESSAGES: u64 = 20;
 
-/// With more entries of its own, a cluster has another pace: hundreds of leases may end at once.
+/// The pace is not judged if the cluster writes more entries of its own: hundreds of leases may end at once.
 const OWN_ENTRIES_MAX: u64 = SLACK_MESSAGES / 4;
 
 /// How many times the bound a measurement may take, in time and in messages. Clean runs need at most all of it, so a
@@ -195,7 +196,7 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
     };
     let steps = [
         ("lone writes", 1, bound.writes_ns(lone), false),
-        // Repeated: a window that shrinks is still open at first.
+        // The burst is repeated, because a window that shrinks is still open at first.
         ("writes of a burst", burst.requests, bound.writes_ns(burst), false),
         ("writes of a second burst", burst.requests, bound.writes_ns(burst), false),
         ("writes of a third burst", burst.requests, bound.writes_ns(burst), false),
@@ -284,7 +285,7 @@ fn committed(cluster: &Cluster) -> u64 {
     cluster.updates().map(|(_, update)| update.raft_status.commit).max().unwrap_or(0)
 }
 
-/// Unique, as every value of a run: a read shows which write it saw.
+/// A unique value, as all of a run are, so that a read shows which write it saw.
 fn value(step: usize, number: u64, bytes: u64) -> Vec<u8> {
     let mut value = format!("pace-{step}-{number}").into_bytes();
     value.resize(value.len().max(bytes as usize), b'.');
@@ -302,7 +303,7 @@ fn ask(pace: &Pace<'_>, leader: Slot, request: Request, number: u64, timeout_ns:
     answer
 }
 
-/// The number of the clients in the history.
+/// The client number that all measuring clients have in the history.
 const CLIENT: u32 = 595;
 const FIRST_GENERATOR: u64 = 10_000;
 

@@ -21,7 +21,7 @@ impl Branch {
         self.at_us.saturating_mul(1_000)
     }
 
-    /// From now on this run makes other choices.
+    /// Makes the run take its random choices from the branch's seed.
     pub fn begin(self, world: &mut World) {
         let line = format!("branch {:x}", self.seed);
         world.record(&Event::Harness { line: &line });
@@ -38,7 +38,7 @@ pub struct Branches {
 }
 
 impl Branches {
-    /// Keeps tokens short.
+    /// The most branches of a run. The limit keeps tokens short.
     pub const MAX: usize = 8;
     pub const NONE: Branches = Branches { all: [Branch::NONE; Branches::MAX], len: 0 };
 
@@ -111,5 +111,5 @@ impl FromStr for Branches {
     }
 }
 
-/// Stands before the seed of a branch that aims.
+/// The mark in a token before the seed of a branch that aims.
 const AIMS: char = '+';

@@ -5,7 +5,7 @@ use std::fmt;
 /// The requests sent at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Burst {
-    /// 0: the pace is not checked.
+    /// The number of requests; 0 if the pace is not checked.
     pub requests: u64,
     pub value_bytes: u64,
 }
@@ -24,7 +24,7 @@ impl Burst {
         self.value_bytes + PUT_BYTES
     }
 
-    /// The number of messages or writes, if none may have more bytes than that.
+    /// The number of messages or writes that the burst needs if none may have more than `limit` bytes.
     pub fn parts(self, limit: u64) -> u64 {
         self.requests.div_ceil((limit / self.request_bytes()).max(1))
     }

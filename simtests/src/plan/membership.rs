@@ -31,6 +31,7 @@ pub enum MembershipChange {
     Zombie,
     /// More learners than allowed are added at once, and promoted at once.
     TooManyLearners,
+    /// One machine is added several times at once.
     SameUrls,
     /// Every voter is removed at once.
     RemoveAll,
@@ -39,16 +40,16 @@ pub enum MembershipChange {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
+pub struct PlannedChange {
     pub at_ns: u64,
     #[serde(rename = "reform")]
     pub membership_change: MembershipChange,
-    /// Picks among the possible members and machines.
+    /// A random number that picks among the possible members and machines.
     #[serde(rename = "lot")]
     pub choice: u64,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for PlannedChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let leader = |leader: bool| if leader { "the leader" } else { "a member" };
         write!(f, "at {} ms: ", self.at_ns / 1_000_000)?;
@@ -81,8 +82,8 @@ impl fmt::Display for Step {
     }
 }
 
-pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
-    let mut steps: Vec<Step> = (0..rng.between(2, 10))
+pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<PlannedChange> {
+    let mut steps: Vec<PlannedChange> = (0..rng.between(2, 10))
         .map(|_| {
             let membership_change = match rng.weighted(&[3, 4, 3, 2, 3, 3, 2, 3, 3, 4, 3, 2, 3]) {
                 0 => MembershipChange::Add { learner: false },
@@ -99,7 +100,7 @@ pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
                 11 => MembershipChange::AddTaken,
                 _ => MembershipChange::Zombie,
             };
-            Step { at_ns: rng.below(storm_ns), membership_change, choice: rng.u64() }
+            PlannedChange { at_ns: rng.below(storm_ns), membership_change, choice: rng.u64() }
         })
         .collect();
     steps.sort_by_key(|step| step.at_ns);
@@ -107,7 +108,7 @@ pub fn draw(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
 }
 
 /// Draws changes at the limits: too many, too early or all at once, and the loss of all members but one.
-pub fn draw_at_the_edges(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
+pub fn draw_at_the_edges(rng: &mut Rng, storm_ns: u64) -> Vec<PlannedChange> {
     let mut steps = vec![MembershipChange::Add { learner: rng.coin() }];
     for _ in 0..rng.between(1, 7) {
         steps.push(match rng.weighted(&[3, 3, 3, 1, 2, 2, 1, 1, 3, 2, 2, 1, 2]) {
@@ -132,6 +133,6 @@ pub fn draw_at_the_edges(rng: &mut Rng, storm_ns: u64) -> Vec<Step> {
     }
     let mut times: Vec<u64> = steps.iter().map(|_| rng.below(storm_ns)).collect();
     times.sort_unstable();
-    let step = |(at_ns, membership_change)| Step { at_ns, membership_change, choice: rng.u64() };
+    let step = |(at_ns, membership_change)| PlannedChange { at_ns, membership_change, choice: rng.u64() };
     times.into_iter().zip(steps).map(step).collect()
 }

@@ -22,7 +22,7 @@ use self::{
     burst::Burst,
     clients::{ClientSettings, Contest},
     faults::{Fault, FaultKind, PermanentFailures, TriggeredFault},
-    membership::Step,
+    membership::PlannedChange,
     mix::Mix,
     origin::Origin,
     settings::Settings,
@@ -32,7 +32,7 @@ use detcd_runtime_sim::{clock::Clock, disk::Knobs, links::Weather};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// More than ever waits for a quorum.
+/// A limit for uncommitted entries that no run reaches.
 pub(crate) const UNBOUNDED_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub struct Plan {
     /// Thousandths of the values that fill several sectors.
     pub large_permille: u64,
     pub mix: Mix,
-    /// Lock clients, one each.
+    /// The contest of each lock client.
     #[serde(rename = "contenders", default)]
     pub lock_clients: Vec<Contest>,
     /// Lock clients use the Lock and Election services instead of leases and transactions.
@@ -74,7 +74,7 @@ pub struct Plan {
     #[serde(rename = "doom")]
     pub permanent: PermanentFailures,
     #[serde(rename = "reforms", default)]
-    pub membership_changes: Vec<Step>,
+    pub membership_changes: Vec<PlannedChange>,
     #[serde(default)]
     pub origin: Origin,
     /// Members are compared with a reference model.

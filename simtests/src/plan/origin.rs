@@ -10,7 +10,7 @@ pub enum Origin {
     /// The directories that `etcdutl snapshot restore` makes of one snapshot.
     Restored {
         past: Past,
-        /// As with --bump-revision and --mark-compacted.
+        /// The revisions to skip, as with --bump-revision and --mark-compacted.
         skip: Option<i64>,
     },
     /// The directories that `etcdutl import` makes of a real etcd's.

@@ -6,7 +6,7 @@ use super::{
 use detcd_core::{Limits, Span};
 use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
 
-/// The order is that of a plan's text.
+/// A part that can be left out of a plan. Parts are ordered as in a plan's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// A client of the workload.

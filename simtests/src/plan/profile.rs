@@ -40,7 +40,7 @@ impl Profile {
         Profile::Values,
     ];
 
-    /// Whether a seed keeps its plan within a version of tokens. It does not in the youngest profiles.
+    /// Whether a seed keeps its plan within a version of tokens. Plans of the other profiles may change at any time.
     pub const fn keeps_meaning(self) -> bool {
         !matches!(self, Profile::Space | Profile::Restore | Profile::Values)
     }

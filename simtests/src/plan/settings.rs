@@ -47,7 +47,7 @@ pub struct Settings {
     /// The interval of lease checkpoints.
     #[serde(with = "nanoseconds", rename = "lease_checkpoint_ns", default = "five_minutes")]
     pub lease_checkpoint: Span,
-    /// 0 for a quota that no run reaches.
+    /// The backend quota; 0 for one that no run reaches.
     #[serde(default)]
     pub quota_bytes: i64,
     #[serde(rename = "upkeep", default)]
@@ -58,7 +58,7 @@ pub struct Settings {
     /// Maximum number of learners.
     #[serde(default = "two")]
     pub learners_max: usize,
-    /// Large values that become a part of a checkpoint in one turn.
+    /// The number of large values that become a part of a checkpoint in one turn.
     #[serde(default = "relocation_batch")]
     pub relocation_batch: usize,
     /// Replicated entries beyond this size leave the memory.
@@ -71,7 +71,7 @@ pub struct Settings {
     pub compaction_pause: Span,
     #[serde(with = "limits", default)]
     pub limits: Limits,
-    /// Not saved: the same plan runs with and without a seeded bug.
+    /// The seeded bugs are not saved: the same plan runs with and without them.
     #[serde(skip)]
     pub bugs: SeededBugs,
 }
@@ -193,7 +193,7 @@ impl Settings {
         self.members + self.spares
     }
 
-    /// `joined`: its id if it joined an existing cluster.
+    /// The configuration of the member on a machine. `joined` is its id if it joined an existing cluster.
     pub fn config(&self, slot: Slot, joined: Option<MemberId>) -> Config {
         let named = self.founders();
         let me = founder(slot);

@@ -40,7 +40,7 @@ impl Engine {
         }
     }
 
-    /// Raised whenever plans are drawn in another way.
+    /// The version of the meaning of seeds. Raise it whenever plans are drawn in another way.
     pub const fn version(self) -> u32 {
         match self {
             Engine::Member => 7,

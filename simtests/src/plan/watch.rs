@@ -29,7 +29,7 @@ pub struct WatchOptions {
     #[serde(default)]
     pub reading: Reading,
     pub start: Start,
-    /// The time at which it begins.
+    /// The time of the run at which the watcher begins.
     pub after_ns: u64,
     pub fragment: bool,
     pub progress_notify: bool,

@@ -89,11 +89,11 @@ fn administrator(harness: &Harness) {
 
 fn watchers(harness: &Harness) {
     let mut number = FIRST_WATCHER;
-    for watched in harness.watched.chunk_by(|_, next| next.wish().joins) {
+    for group in harness.watch_histories.chunk_by(|_, next| next.options().joins) {
         let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
         let (cluster, observers) = (harness.cluster.clone(), harness.observers(harness.leases.clone()));
-        let watcher = Watcher { number, cluster, observers, rng, watched: watched.to_vec() };
-        number += watched.len();
+        let watcher = Watcher { number, cluster, observers, rng, histories: group.to_vec() };
+        number += group.len();
         harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
     }
 }
@@ -119,9 +119,9 @@ fn operator(harness: &Harness) {
 
 fn collect_for_model(harness: &Harness) {
     if harness.plan.has_model {
-        let (modelled, cluster) = (harness.modelled.clone(), harness.cluster.clone());
+        let (model_comparison, cluster) = (harness.model_comparison.clone(), harness.cluster.clone());
         let stopped = harness.clients_stop.reader();
-        harness.cluster.handle().spawn(modelled.collect(cluster, harness.plan.storm_ns, stopped));
+        harness.cluster.handle().spawn(model_comparison.collect(cluster, harness.plan.storm_ns, stopped));
     }
 }
 

@@ -17,9 +17,9 @@ use std::{
     pin::Pin,
 };
 
-type Check = for<'a> fn(&'a Closing<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
+type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
-/// Done in this order until one finds something.
+/// The checks run in this order until one finds a violation.
 const CHECKS: [Check; 15] = [
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
@@ -31,9 +31,9 @@ const CHECKS: [Check; 15] = [
     |run| Box::pin(members_showed_one_state(run)),
     |run| Box::pin(ready(named("membership", run.membership.lost_change(&run.cluster)))),
     |run| Box::pin(ready(named("same-state", checkers::same_everywhere(&run.cluster)))),
-    |run| Box::pin(ready(named("fencing", checkers::fenced(&run.chronicle.records())))),
+    |run| Box::pin(ready(named("fencing", checkers::fenced(&run.revisions.records())))),
     |run| Box::pin(ready(state_follows_from_log(run))),
-    |run| Box::pin(ready(named("turns", run.turns.granted(&run.chronicle.records())))),
+    |run| Box::pin(ready(named("turns", run.lock_grants.granted(&run.revisions.records())))),
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
 ];
@@ -42,15 +42,15 @@ fn named(rule: &'static str, broken: Option<String>) -> Option<Finding> {
     broken.map(|text| (rule, text))
 }
 
-struct Closing<'a> {
+struct FinalChecks<'a> {
     harness: &'a Harness,
-    /// Members must have converged by then.
+    /// The time by which the members must have converged.
     deadline: Cell<u64>,
     /// How long a request of a check may take.
     timeout_ns: u64,
 }
 
-impl std::ops::Deref for Closing<'_> {
+impl std::ops::Deref for FinalChecks<'_> {
     type Target = Harness;
 
     fn deref(&self) -> &Harness {
@@ -61,11 +61,13 @@ impl std::ops::Deref for Closing<'_> {
 /// Ends the storm, lets the cluster recover, and checks it.
 pub async fn check(harness: &Harness) -> Verdict {
     let (cluster, auto_compaction) = (&harness.cluster, harness.plan.settings.auto_compaction);
-    // Without load: a member with a narrow window and a slow disk might lag for ever.
+    // The load ends: under it, a member with a narrow window and a slow disk might lag for ever.
     harness.clients_stop.set(true);
     end_storm(harness);
     if harness.changes_members() {
-        cluster.handle().spawn(membership::steward(cluster.clone(), harness.observers_stop.reader()));
+        cluster
+            .handle()
+            .spawn(membership::keep_members_running(cluster.clone(), harness.observers_stop.reader()));
     }
     let election_ns = cluster.settings().election.as_nanos();
     // Lost requests take the room of others until they time out.
@@ -83,7 +85,7 @@ pub async fn check(harness: &Harness) -> Verdict {
         + 2 * snapshot_ns(harness)
         + pace::backlog_ns(&harness.plan)
         + auto_compaction.patience_ns();
-    let run = Closing {
+    let run = FinalChecks {
         harness,
         deadline: Cell::new(cluster.handle().now() + patience_ns),
         timeout_ns: 3 * election_ns + 200_000_000,
@@ -96,7 +98,8 @@ pub async fn check(harness: &Harness) -> Verdict {
     Verdict::Clean
 }
 
-/// Before a snapshot, its sender waits up to two seconds for the peer to say which part it has. That can be lost.
+/// The time that a snapshot may be delayed. Its sender waits up to two seconds for the peer to say which part it has,
+/// and that answer can be lost.
 fn snapshot_ns(harness: &Harness) -> u64 {
     if harness.plan.weather.loss_permille > 0 { 2_000_000_000 } else { 0 }
 }
@@ -113,13 +116,13 @@ fn end_storm(harness: &Harness) {
     let mut failing = permanent.leaving.clone();
     let mut deaf = None;
     // After membership changes, a quorum may need every voter that is left.
-    let voters = cluster.roster().newest().iter().filter(|member| !member.is_learner).count();
+    let voters = cluster.membership_log().newest().iter().filter(|member| !member.is_learner).count();
     let needs_all = harness.changes_members() && (harness.membership_unsure.is_set() || voters < 3);
     match permanent.final_fault {
-        FinalFault::Beheads | FinalFault::Deafens if needs_all => {}
+        FinalFault::KillLeader | FinalFault::DeafenLeader if needs_all => {}
         FinalFault::None => {}
-        FinalFault::Beheads => failing.extend(leader),
-        FinalFault::Deafens => deaf = leader,
+        FinalFault::KillLeader => failing.extend(leader),
+        FinalFault::DeafenLeader => deaf = leader,
     }
     cluster.handle().enter(|world| {
         if permanent.final_fault != FinalFault::None && leader.is_some() {
@@ -130,9 +133,9 @@ fn end_storm(harness: &Harness) {
 }
 
 /// How long a member may take before its membership is checked again, in nanoseconds.
-const LOOK_NS: u64 = 500_000_000;
+const RECHECK_NS: u64 = 500_000_000;
 
-impl Closing<'_> {
+impl FinalChecks<'_> {
     /// Gives the members at least two more seconds, since a request may still be in flight.
     fn extend_deadline(&self) -> u64 {
         let deadline = self.deadline.get().max(self.cluster.handle().now() + 2_000_000_000);
@@ -145,12 +148,12 @@ impl Closing<'_> {
     }
 }
 
-async fn membership_converges(run: &Closing<'_>) -> Option<Finding> {
+async fn membership_converges(run: &FinalChecks<'_>) -> Option<Finding> {
     if run.changes_members() { run.converge(run.deadline.get()).await } else { None }
 }
 
 /// Every voter must answer a write and a read.
-async fn members_answer(run: &Closing<'_>) -> Option<Finding> {
+async fn members_answer(run: &FinalChecks<'_>) -> Option<Finding> {
     let (cluster, deadline) = (&run.cluster, run.deadline.get());
     let handle = cluster.handle();
     for member in cluster.living() {
@@ -164,7 +167,7 @@ async fn members_answer(run: &Closing<'_>) -> Option<Finding> {
         {
             let mut answered = false;
             while !answered {
-                answered = client.insist(request.clone(), deadline.min(handle.now() + LOOK_NS)).await;
+                answered = client.retry_until(request.clone(), deadline.min(handle.now() + RECHECK_NS)).await;
                 let is_over = handle.now() >= deadline
                     || handle.enter(|world| {
                         !world.violations().is_empty() || world.has_failed_permanently(member)
@@ -186,7 +189,7 @@ async fn members_answer(run: &Closing<'_>) -> Option<Finding> {
     None
 }
 
-async fn members_can_change(run: &Closing<'_>) -> Option<Finding> {
+async fn members_can_change(run: &FinalChecks<'_>) -> Option<Finding> {
     if !run.changes_members() {
         return None;
     }
@@ -196,22 +199,22 @@ async fn members_can_change(run: &Closing<'_>) -> Option<Finding> {
     (!can).then(|| ("liveness", "the members cannot be changed any more".to_string()))
 }
 
-async fn members_converge(run: &Closing<'_>) -> Option<Finding> {
+async fn members_converge(run: &FinalChecks<'_>) -> Option<Finding> {
     run.converge(run.extend_deadline()).await
 }
 
-async fn cluster_keeps_pace(run: &Closing<'_>) -> Option<Finding> {
+async fn cluster_keeps_pace(run: &FinalChecks<'_>) -> Option<Finding> {
     let client =
         |number, member, generator, timeout_ns| run.final_client(number, member, generator, timeout_ns);
     let pace = Pace { plan: &run.plan, cluster: &run.cluster, traffic: &run.traffic, client: &client };
     named("pace", pace::check(&pace).await)
 }
 
-async fn leases_expire(run: &Closing<'_>) -> Option<Finding> {
-    named("lease-late", checkers::run_out(&run.cluster, &run.leases, snapshot_ns(run.harness)).await)
+async fn leases_expire(run: &FinalChecks<'_>) -> Option<Finding> {
+    named("lease-late", checkers::await_expiry(&run.cluster, &run.leases, snapshot_ns(run.harness)).await)
 }
 
-async fn members_are_equal(run: &Closing<'_>) -> Option<Finding> {
+async fn members_are_equal(run: &FinalChecks<'_>) -> Option<Finding> {
     let (cluster, deadline) = (&run.cluster, run.extend_deadline());
     let mut is_sure = false;
     loop {
@@ -232,20 +235,20 @@ async fn members_are_equal(run: &Closing<'_>) -> Option<Finding> {
             // and not applied its log yet.
             Some(_) => is_sure = checkers::is_settled(cluster),
         }
-        cluster.handle().nap(LOOK_NS).await;
+        cluster.handle().nap(RECHECK_NS).await;
     }
     cluster.handle().enter(|world| world.record(&Event::Harness { line: "all members are equal" }));
     None
 }
 
-async fn members_showed_one_state(run: &Closing<'_>) -> Option<Finding> {
+async fn members_showed_one_state(run: &FinalChecks<'_>) -> Option<Finding> {
     for member in run.cluster.living() {
         let Some((node, life)) = run.cluster.node(member) else { continue };
         let update = node.latest();
-        if let Some(text) = run.chronicle.look(member, life, &update) {
+        if let Some(text) = run.revisions.check_state(member, life, &update) {
             return Some(("same-state", text));
         }
-        if let Some(text) = run.membership.look(&run.cluster, member, &update) {
+        if let Some(text) = run.membership.check_state(&run.cluster, member, &update) {
             return Some(("membership", text));
         }
     }
@@ -254,13 +257,13 @@ async fn members_showed_one_state(run: &Closing<'_>) -> Option<Finding> {
 
 /// Applying the log from its first entry must give the state of the members; automatic compactions must keep to their
 /// settings.
-fn state_follows_from_log(run: &Closing<'_>) -> Option<Finding> {
-    let log = run.rebuilt.log(&run.cluster)?;
-    if let Some(text) = run.rebuilt.differs(&run.cluster, &log) {
+fn state_follows_from_log(run: &FinalChecks<'_>) -> Option<Finding> {
+    let log = run.written_logs.log(&run.cluster)?;
+    if let Some(text) = run.written_logs.differs(&run.cluster, &log) {
         return Some(("state-of-log", text));
     }
     if run.plan.has_model {
-        match run.modelled.compare(&run.cluster, &log) {
+        match run.model_comparison.compare(&run.cluster, &log) {
             Ok(n) => run.cluster.handle().enter(|world| world.count_many("judged: states by a model", n)),
             Err(text) => return Some(("reference-model", text)),
         }
@@ -270,17 +273,21 @@ fn state_follows_from_log(run: &Closing<'_>) -> Option<Finding> {
         return None;
     }
     let config = run.cluster.config(0);
-    let check = |history: &_| run.retained.check(&config, &log, auto_compaction, history);
+    let check = |history: &_| run.retention.check(&config, &log, auto_compaction, history);
     named("retention", run.recorder.read(check))
 }
 
-async fn watchers_heard_everything(run: &Closing<'_>) -> Option<Finding> {
+async fn watchers_heard_everything(run: &FinalChecks<'_>) -> Option<Finding> {
     let mut compactions = run.recorder.read(checkers::compactions);
     compactions.extend(Some(run.initial.compacted).filter(|&bound| bound > 0));
-    let bounds = || &compactions | &run.retained.bounds();
-    named("watch", watches::hear_out(&run.cluster, &run.chronicle, bounds, &run.watched, FIRST_WATCHER).await)
+    let bounds = || &compactions | &run.retention.bounds();
+    named(
+        "watch",
+        watches::await_watchers(&run.cluster, &run.revisions, bounds, &run.watch_histories, FIRST_WATCHER)
+            .await,
+    )
 }
 
-async fn compactions_end(run: &Closing<'_>) -> Option<Finding> {
+async fn compactions_end(run: &FinalChecks<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
 }

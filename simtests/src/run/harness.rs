@@ -1,16 +1,16 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
     check::checkers::{
-        Chronicle, Expected, Leases, Membership, Modelled, Permits, Queues, Rebuilt, Retained, Statuses,
-        Turns, Work, guarded_writes, watches::NoBrokenWatch,
+        Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
+        ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes, watches::NoBrokenWatch,
     },
     check::pace::{CLIENT_LINK, Traffic},
     check::probes::ClientProbes,
     plan::{Plan, clients::ClientSettings},
-    world::client::{Client, Recorder, events::ClientObservers, watcher::Watched},
+    world::client::{Client, HistoryRecorder, events::ClientObservers, watcher::WatchHistory},
     world::cluster::Cluster,
     world::flag::Flag,
-    world::origin::{Beginning, Initial},
+    world::origin::{InitialData, InitialStore},
 };
 use detcd_runtime_sim::{Concern, Latency, Rng, Slot};
 use std::sync::Arc;
@@ -22,20 +22,20 @@ pub struct Harness {
     pub plan: Plan,
     pub cluster: Cluster,
     /// The history of all requests.
-    pub recorder: Recorder,
-    pub chronicle: Chronicle,
+    pub recorder: HistoryRecorder,
+    pub revisions: ShownRevisions,
     pub membership: Membership,
     pub leases: Leases,
-    pub turns: Turns,
+    pub lock_grants: LockGrants,
     pub statuses: Statuses,
-    pub permits: Permits,
+    pub permissions: Permissions,
     pub queues: Queues,
-    pub watched: Vec<Watched>,
-    pub rebuilt: Rebuilt,
-    pub retained: Retained,
-    pub modelled: Modelled,
+    pub watch_histories: Vec<WatchHistory>,
+    pub written_logs: WrittenLogs,
+    pub retention: Retention,
+    pub model_comparison: ModelComparison,
     /// The store before the first request.
-    pub initial: Initial,
+    pub initial: InitialStore,
     /// Set at the end of the storm: clients send no more requests.
     pub clients_stop: Flag,
     /// Set after the last check: watchers and observers end.
@@ -46,10 +46,14 @@ pub struct Harness {
 }
 
 impl Harness {
-    /// `records`: requests and watch streams are kept with their simulated times.
-    pub fn new(plan: Plan, cluster: Cluster, beginning: Option<&Beginning>, records: bool) -> Harness {
-        let recorder = if records { Recorder::timed(cluster.handle().clone()) } else { Recorder::default() };
-        for (request, outcome) in beginning.map_or(&[][..], |beginning| &beginning.pending) {
+    /// With `records`, requests and watch streams are kept with their simulated times.
+    pub fn new(plan: Plan, cluster: Cluster, initial_data: Option<&InitialData>, records: bool) -> Harness {
+        let recorder = if records {
+            HistoryRecorder::timed(cluster.handle().clone())
+        } else {
+            HistoryRecorder::default()
+        };
+        for (request, outcome) in initial_data.map_or(&[][..], |initial_data| &initial_data.pending) {
             recorder.witness(PREDECESSOR, request.clone(), outcome.clone());
         }
         let leases = Leases::default();
@@ -58,26 +62,27 @@ impl Harness {
             plan.stops_clocks(),
             plan.fills_leaders() || plan.users > 0,
         );
-        let watched: Vec<Watched> = plan.watchers.iter().cloned().map(Watched::new).collect();
+        let watch_histories: Vec<WatchHistory> =
+            plan.watchers.iter().cloned().map(WatchHistory::new).collect();
         if records {
-            watched.iter().for_each(Watched::keep_streams);
+            watch_histories.iter().for_each(WatchHistory::keep_streams);
         }
         Harness {
             plan,
             cluster,
-            chronicle: Chronicle::new(recorder.clone()),
+            revisions: ShownRevisions::new(recorder.clone()),
             recorder,
             membership: Membership::default(),
             leases,
-            turns: Turns::default(),
+            lock_grants: LockGrants::default(),
             statuses: Statuses::default(),
-            permits: Permits::default(),
+            permissions: Permissions::default(),
             queues: Queues::default(),
-            watched,
-            rebuilt: beginning.map(Rebuilt::behind).unwrap_or_default(),
-            retained: Retained::default(),
-            modelled: beginning.map(Modelled::behind).unwrap_or_default(),
-            initial: beginning.map(|beginning| beginning.initial.clone()).unwrap_or_default(),
+            watch_histories,
+            written_logs: initial_data.map(WrittenLogs::starting_from).unwrap_or_default(),
+            retention: Retention::default(),
+            model_comparison: initial_data.map(ModelComparison::starting_from).unwrap_or_default(),
+            initial: initial_data.map(|initial_data| initial_data.initial.clone()).unwrap_or_default(),
             clients_stop: Flag::default(),
             observers_stop: Flag::default(),
             membership_unsure: Flag::default(),
@@ -127,12 +132,12 @@ impl Harness {
     pub fn observers(&self, leases: Leases) -> ClientObservers {
         ClientObservers(Arc::new([
             Box::new(ClientProbes),
-            Box::new(self.permits.clone()),
-            Box::new(self.chronicle.clone()),
+            Box::new(self.permissions.clone()),
+            Box::new(self.revisions.clone()),
             Box::new(self.membership.clone()),
             Box::new(leases),
             Box::new(self.statuses.clone()),
-            Box::new(self.turns.clone()),
+            Box::new(self.lock_grants.clone()),
             Box::new(self.queues.clone()),
             Box::new(NoBrokenWatch),
         ]))
@@ -159,18 +164,18 @@ impl Harness {
     pub fn work(&self) -> Work {
         let (lease_promises, lease_ends) = self.leases.checked();
         Work {
-            revisions_compared: self.chronicle.compared(),
-            watches: self.watched.iter().map(Watched::times_opened).sum(),
-            watch_events: self.watched.iter().map(Watched::events).sum(),
+            revisions_compared: self.revisions.compared(),
+            watches: self.watch_histories.iter().map(WatchHistory::times_opened).sum(),
+            watch_events: self.watch_histories.iter().map(WatchHistory::events).sum(),
             lease_promises,
             lease_ends,
-            guarded_writes: guarded_writes(&self.chronicle.records()),
+            guarded_writes: guarded_writes(&self.revisions.records()),
             lists: self.membership.compared(),
-            turns_granted: self.turns.count(),
-            permits: self.permits.checked(),
+            turns_granted: self.lock_grants.count(),
+            permits: self.permissions.checked(),
             statuses: self.statuses.checked(),
-            queue_looks: self.queues.looks(),
-            compactions: self.retained.checked(),
+            queue_looks: self.queues.samples(),
+            compactions: self.retention.checked(),
             ..Work::default()
         }
     }

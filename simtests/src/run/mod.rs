@@ -15,7 +15,7 @@ pub use options::{Options, SpecChecks};
 pub use outcome::Outcome;
 
 use crate::{
-    check::checkers::{self, Linear, Made, Seen},
+    check::checkers::{self, Linearizability, RevisionRecords, RunHistory},
     check::invariants::{
         Canary, Checkpoints, Durability, HaltsWithReason, NoCorruption, NoVoteWithoutTail, OneLeaderPerTerm,
     },
@@ -25,7 +25,7 @@ use crate::{
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
     world::nemesis::{Supervisor, Triggers},
-    world::origin::{Beginning, Initial},
+    world::origin::{InitialData, InitialStore},
 };
 use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
@@ -68,7 +68,7 @@ pub enum Choices {
 #[derive(Debug)]
 pub struct RecordedRun {
     pub outcome: Outcome,
-    /// With [`Choices::Record`].
+    /// The choices of the run, with [`Choices::Record`].
     pub choices: Option<RecordedChoices>,
     /// Where a replay first asked for a choice that was not recorded.
     pub diverged: Option<String>,
@@ -78,7 +78,7 @@ pub fn run_plan_with(plan: Plan, options: Options, source: Choices) -> RecordedR
     run_observed(None, plan, options, source)
 }
 
-/// The same, with one more observer. The run does not depend on it.
+/// Runs a plan with one more observer, which must not change the run.
 pub(crate) fn run_plan_seen_by(
     observer: Option<impl Observer + 'static>,
     plan: Plan,
@@ -146,17 +146,17 @@ pub(crate) fn thread_cpu_ns() -> u64 {
     seconds.unwrap_or(0) * 1_000_000_000 + nanos.unwrap_or(0)
 }
 
-fn check_history(outcome: &mut Outcome, seen: Seen, trace: bool, skips_history: bool) {
+fn check_history(outcome: &mut Outcome, seen: RunHistory, trace: bool, skips_history: bool) {
     if outcome.verdict == Verdict::Clean && !skips_history {
         match checkers::linearizable(seen) {
-            Linear::Legal(stats) => outcome.stats = stats,
-            Linear::Illegal(_) if outcome.counts.contains_key(BROKEN_PROMISE) => {
+            Linearizability::Legal(stats) => outcome.stats = stats,
+            Linearizability::Illegal(_) if outcome.counts.contains_key(BROKEN_PROMISE) => {
                 *outcome.counts.entry(LOSS).or_default() += 1;
             }
-            Linear::Illegal(text) => {
+            Linearizability::Illegal(text) => {
                 outcome.verdict = Verdict::Fail { checker: "linearizability".into(), text }
             }
-            Linear::Unknown(why) => outcome.verdict = Verdict::Unknown(why),
+            Linearizability::Unknown(why) => outcome.verdict = Verdict::Unknown(why),
         }
     }
     (outcome.work.answers, outcome.work.writes) = (outcome.stats.checked, outcome.stats.writes);
@@ -173,13 +173,13 @@ fn check_history(outcome: &mut Outcome, seen: Seen, trace: bool, skips_history: 
 /// The input of the checkers of a whole history.
 struct Evidence {
     history: History,
-    made: Arc<Made>,
-    initial: Initial,
+    made: Arc<RevisionRecords>,
+    initial: InitialStore,
 }
 
 impl Evidence {
-    fn seen(&self, compacts: bool) -> Seen<'_> {
-        Seen { history: &self.history, made: &self.made, initial: &self.initial, compacts }
+    fn seen(&self, compacts: bool) -> RunHistory<'_> {
+        RunHistory { history: &self.history, made: &self.made, initial: &self.initial, compacts }
     }
 }
 
@@ -193,13 +193,13 @@ async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver
     let (settings, clocks) = (plan.settings.clone(), plan.clocks.clone());
     let mut cluster = Cluster::new(plan.seed, settings, clocks, plan.weather, keep, BUDGET);
     let handle = cluster.handle().clone();
-    let beginning = Beginning::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
+    let initial_data = InitialData::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
     // A member that has not caught up yet would show less than there was at the beginning.
-    cluster.serves_when_ready = beginning.is_some();
+    cluster.serves_when_ready = initial_data.is_some();
     let recorder = options.record.then(|| RunRecorder::begin(&handle, plan.to_string()));
-    let harness = Harness::new(plan, cluster, beginning.as_ref(), options.record);
+    let harness = Harness::new(plan, cluster, initial_data.as_ref(), options.record);
     handle.enter(|world| {
-        begin(&harness, beginning.as_ref(), options, world);
+        begin(&harness, initial_data.as_ref(), options, world);
         for &branch in harness.plan.branches.iter() {
             world.after(branch.at_ns(), move |world| branch.begin(world));
         }
@@ -220,7 +220,7 @@ async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver
     harness.observers_stop.set(true);
 
     let (acked, times) = (harness.recorder.acked(), harness.recorder.times());
-    let (history, made) = (harness.recorder.take(), harness.chronicle.records());
+    let (history, made) = (harness.recorder.take(), harness.revisions.records());
     let evidence = Evidence { history, made, initial: harness.initial.clone() };
     let seen = evidence.seen(harness.plan.settings.auto_compaction != AutoCompaction::None);
     let (work, expected) = (harness.work(), harness.expected());
@@ -249,7 +249,7 @@ async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver
             failed_ns: world.violations().first().map(|violation| violation.at),
             text: world.take_text(),
             recording: recorder.map(|recorder| {
-                Box::new(recorder.finish(harness.plan.seed, world, seen, &times, &harness.watched))
+                Box::new(recorder.finish(harness.plan.seed, world, seen, &times, &harness.watch_histories))
             }),
             ..Outcome::default()
         }
@@ -260,23 +260,24 @@ async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver
 
 /// Adds the observers of the world, and starts the members. Seeds depend on the order of observers: add new ones at the
 /// end.
-fn begin(harness: &Harness, beginning: Option<&Beginning>, options: Options, world: &mut World) {
+fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options, world: &mut World) {
     let (plan, members) = (&harness.plan, harness.cluster.len());
-    let past = beginning.map_or(&[][..], |beginning| &beginning.entries);
+    let past = initial_data.map_or(&[][..], |initial_data| &initial_data.entries);
     world.add_observer(OneLeaderPerTerm::default());
     world.add_observer(HaltsWithReason::new(members));
     world.add_observer(if harness.changes_members() {
-        let roster = harness.cluster.roster().clone();
-        Durability::of_changing(roster, plan.settings.members, members, options.causes).behind(past)
+        let membership_log = harness.cluster.membership_log().clone();
+        Durability::of_changing(membership_log, plan.settings.members, members, options.causes)
+            .starting_from(past)
     } else {
-        Durability::new(members, options.causes).behind(past)
+        Durability::new(members, options.causes).starting_from(past)
     });
     world.add_observer(NoVoteWithoutTail::new(members));
     world.add_observer(Checkpoints::new(options.causes));
     world.add_observer(NoCorruption);
-    world.add_observer(harness.rebuilt.clone());
+    world.add_observer(harness.written_logs.clone());
     if plan.settings.auto_compaction != AutoCompaction::None {
-        world.add_observer(harness.retained.clone());
+        world.add_observer(harness.retention.clone());
     }
     world.add_observer(Probes::new(members, plan.settings.max_inflight_messages));
     if !plan.triggered_faults.is_empty() {
@@ -292,10 +293,10 @@ fn begin(harness: &Harness, beginning: Option<&Beginning>, options: Options, wor
     if plan.checks_raft_spec || options.spec != SpecChecks::Planned {
         world.traces_raft = true;
         world.only_checker = (options.spec == SpecChecks::Only).then_some(spec::CHECKER);
-        world.add_observer(RaftSpec::new(harness.cluster.roster().clone()));
+        world.add_observer(RaftSpec::new(harness.cluster.membership_log().clone()));
     }
-    if let Some(beginning) = beginning {
-        beginning.write(world);
+    if let Some(initial_data) = initial_data {
+        initial_data.write(world);
     }
     if let Some(counted) = plan.origin.counted() {
         world.count(counted);

@@ -38,7 +38,7 @@ pub struct Outcome {
     pub text: Option<String>,
     /// Everything that happened, with `Options::record`; it lacks the command that replays it.
     pub recording: Option<Box<Recording>>,
-    /// Where it left the run of its seed.
+    /// Where the run left that of its seed.
     pub branches: Branches,
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Seeds to try for each plan besides its own.
 const OTHER_SEEDS: u64 = 4;
-/// As many for a first, quick pass.
+/// Seeds to try for each plan besides its own, in a first, quick pass.
 const FEW_OTHER_SEEDS: u64 = 1;
 
 pub struct Trials {

@@ -1,6 +1,6 @@
 //! The members of one run, with the driver and core that ship, and what the harness does to their machines.
 use super::{
-    membership_log::{Listed, Roster},
+    membership_log::{ListedMember, MembershipLog},
     shared::Shared,
     wal::{self, FOLDER},
 };
@@ -21,11 +21,11 @@ use std::sync::Arc;
 struct Machine {
     /// The id with which its member joined.
     joined: Option<MemberId>,
-    /// It is kept down for now.
+    /// The machine is kept down for now.
     held: bool,
     /// A member has run here.
     used: bool,
-    /// It starts with --force-new-cluster.
+    /// Its member starts with --force-new-cluster.
     alone: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Cluster {
     nodes: Nodes,
     settings: Arc<Settings>,
     machines: Shared<Vec<Machine>>,
-    roster: Roster,
+    membership_log: MembershipLog,
     /// Clients use root's certificate, unless they log in.
     root: Caller,
     /// Members serve no calls before they have published themselves through the log, as in etcd.
@@ -61,14 +61,14 @@ impl Cluster {
         let machines =
             (0..slots).map(|slot| Machine { used: slot < settings.members, ..Machine::default() }).collect();
         let handle = WorldHandle::new(Setup { seed, members, clocks, weather, keep, budget });
-        let roster = Roster::new(settings.learners_max);
+        let membership_log = MembershipLog::new(settings.learners_max);
         let nodes = Nodes::new(slots);
         let cluster = Cluster {
             handle: handle.clone(),
             nodes,
             settings: Arc::new(settings),
             machines: Shared::new(machines),
-            roster,
+            membership_log,
             root: Caller::default().with_name(ROOT),
             serves_when_ready: false,
         };
@@ -109,16 +109,16 @@ impl Cluster {
     }
 
     /// The members, as the log names them.
-    pub fn roster(&self) -> &Roster {
-        &self.roster
+    pub fn membership_log(&self) -> &MembershipLog {
+        &self.membership_log
     }
 
-    pub fn slot_at(&self, member: &Listed) -> Option<Slot> {
+    pub fn slot_at(&self, member: &ListedMember) -> Option<Slot> {
         (0..self.len()).find(|&slot| member.peer_urls.contains(&peer_url(slot)))
     }
 
     /// Whether the member has its machine, running or not.
-    pub fn is_settled(&self, member: &Listed) -> bool {
+    pub fn is_settled(&self, member: &ListedMember) -> bool {
         let slot = self.slot_at(member);
         slot.is_some_and(|slot| self.handle.enter(|world| world.id_of(slot) == member.id))
     }
@@ -145,10 +145,10 @@ impl Cluster {
         self.handle.enter(|world| world.keep_down(slot, held));
     }
 
-    /// The machine whose disk has all committed entries: the one that every other voter would elect. None whose log
-    /// removes it.
+    /// The machine whose disk has all committed entries: the one that every other voter would elect. A machine whose
+    /// log removes its own member does not count.
     fn most_complete(&self) -> Option<Slot> {
-        let listed = self.roster.newest();
+        let listed = self.membership_log.newest();
         let voters = listed.iter().filter(|member| !member.is_learner && self.is_settled(member));
         let ends = voters.filter_map(|member| {
             let slot = self.slot_at(member)?;
@@ -176,7 +176,7 @@ impl Cluster {
                 world.wipe(slot);
             });
         }
-        self.roster.leave_alone(Some(survivor));
+        self.membership_log.leave_alone(Some(survivor));
         self.edit_machine(survivor, |machine| machine.alone = true);
         self.handle.enter(|world| {
             world.crash(survivor);
@@ -189,16 +189,16 @@ impl Cluster {
     pub fn has_gone_on(&self, survivor: Slot) -> bool {
         let id = self.handle.enter(|world| world.id_of(survivor));
         let leads = self.update(survivor).is_some_and(|update| update.raft_status.leader == Some(id));
-        let is_alone = matches!(&self.roster.newest()[..], [member] if member.id == id);
+        let is_alone = matches!(&self.membership_log.newest()[..], [member] if member.id == id);
         if leads && is_alone {
             self.edit_machine(survivor, |machine| machine.alone = false);
-            self.roster.leave_alone(None);
+            self.membership_log.leave_alone(None);
         }
         leads && is_alone
     }
 
     fn is_listed(&self, slot: Slot) -> bool {
-        self.roster.newest().iter().any(|member| member.peer_urls.contains(&peer_url(slot)))
+        self.membership_log.newest().iter().any(|member| member.peer_urls.contains(&peer_url(slot)))
     }
 
     pub fn free_slots(&self) -> Vec<Slot> {
@@ -226,12 +226,12 @@ impl Cluster {
     pub fn votes(&self, slot: Slot) -> bool {
         let id = self.handle.enter(|world| world.id_of(slot));
         self.settings.spares == 0
-            || self.roster.newest().iter().any(|member| member.id == id && !member.is_learner)
+            || self.membership_log.newest().iter().any(|member| member.id == id && !member.is_learner)
     }
 
-    /// Members without permanent failures.
+    /// The machines of current members that have not failed permanently.
     pub fn living(&self) -> Vec<Slot> {
-        let listed = self.roster.newest();
+        let listed = self.membership_log.newest();
         let is_member = |id| {
             self.settings.spares == 0 || listed.is_empty() || listed.iter().any(|member| member.id == id)
         };

@@ -14,13 +14,13 @@ use std::{
 
 /// One member of a list, without the fields that members publish of themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedMember {
     pub id: MemberId,
     pub peer_urls: Vec<String>,
     pub is_learner: bool,
 }
 
-type List = Arc<Vec<Listed>>;
+type List = Arc<Vec<ListedMember>>;
 
 /// A membership change that an operator was told has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum Acknowledged {
 }
 
 #[derive(Clone, Default)]
-pub struct Roster(Shared<Inner>);
+pub struct MembershipLog(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -47,9 +47,9 @@ struct Inner {
     read: u64,
 }
 
-impl Roster {
-    pub fn new(learners_max: usize) -> Roster {
-        Roster(Shared::new(Inner { learners_max, ..Inner::default() }))
+impl MembershipLog {
+    pub fn new(learners_max: usize) -> MembershipLog {
+        MembershipLog(Shared::new(Inner { learners_max, ..Inner::default() }))
     }
 
     /// Reads the next committed entry. `change` is its membership change, if it is one.
@@ -123,7 +123,7 @@ impl Inner {
 
 /// Returns false if the change has no effect.
 fn apply(
-    list: &mut Vec<Listed>,
+    list: &mut Vec<ListedMember>,
     removed: &mut BTreeSet<MemberId>,
     change: &ConfChange,
     learners_max: usize,
@@ -134,7 +134,7 @@ fn apply(
     }
     let described = member_json::decode(change.context.as_deref().unwrap_or_default());
     let place = list.iter().position(|member| member.id == id);
-    let taken = |list: &[Listed], urls: &[String]| {
+    let taken = |list: &[ListedMember], urls: &[String]| {
         list.iter().any(|member| member.id != id && member.peer_urls.iter().any(|url| urls.contains(url)))
     };
     let kind = ConfChangeType::try_from(change.r#type);
@@ -164,7 +164,7 @@ fn apply(
             if is_learner && list.iter().filter(|member| member.is_learner).count() >= learners_max {
                 return false;
             }
-            list.push(Listed { id, peer_urls: described.member.peer_urls, is_learner });
+            list.push(ListedMember { id, peer_urls: described.member.peer_urls, is_learner });
             list.sort_by_key(|member| member.id);
         }
         _ => return false,

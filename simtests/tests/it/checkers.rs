@@ -17,13 +17,13 @@ use detcd_runtime_sim::{
 };
 use detcd_simtests::{
     check::checkers::{
-        self, Answered, Chronicle, Expected, Leases, Linear, Seen, Work, fenced,
+        self, Answered, Expected, Leases, Linearizability, RunHistory, ShownRevisions, Work, fenced,
         watches::{self, has_reached},
     },
     check::invariants::{Durability, OneLeaderPerTerm},
     plan::watch::{Start, WatchOptions},
-    world::client::{Recorder, watcher::Watched},
-    world::origin::Initial,
+    world::client::{HistoryRecorder, watcher::WatchHistory},
+    world::origin::InitialStore,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -231,20 +231,21 @@ fn delete(store: &mut Store, key: &str) {
 #[test]
 fn different_states_of_members_are_reported() {
     let (mut one, mut two) = (Store::new(SeededBugs::NONE), Store::new(SeededBugs::NONE));
-    let recorder = Recorder::default();
-    let chronicle = Chronicle::new(recorder.clone());
+    let recorder = HistoryRecorder::default();
+    let revisions = ShownRevisions::new(recorder.clone());
     put(&mut one, "k0", "a");
     put(&mut two, "k0", "a");
-    let look =
-        |member, store: &Store, applied| chronicle.look(member, 1, &update(store, Table::new(), applied));
-    assert_eq!(look(0, &one, 5), None);
-    assert_eq!(look(1, &two, 5), None);
+    let check_state = |member, store: &Store, applied| {
+        revisions.check_state(member, 1, &update(store, Table::new(), applied))
+    };
+    assert_eq!(check_state(0, &one, 5), None);
+    assert_eq!(check_state(1, &two, 5), None);
     put(&mut one, "k1", "b");
     put(&mut two, "k1", "c");
-    assert_eq!(look(0, &one, 6), None);
-    assert!(look(1, &two, 6).is_some_and(|text| text.contains("revision 3")));
+    assert_eq!(check_state(0, &one, 6), None);
+    assert!(check_state(1, &two, 6).is_some_and(|text| text.contains("revision 3")));
     put(&mut one, "k1", "d");
-    assert!(look(2, &one, 6).is_some_and(|text| text.contains("6 entries applied")));
+    assert!(check_state(2, &one, 6).is_some_and(|text| text.contains("6 entries applied")));
     // Each revision was read once, at the first member that showed it.
     assert_eq!(recorder.take().len(), 2);
 }
@@ -270,8 +271,8 @@ fn clocks(now: u64) -> Vec<Moment> {
     vec![Moment(now * SECOND), Moment((86_400 + now) * SECOND)]
 }
 
-fn look(leases: &Leases, update: &StateUpdate, answered: Answered) -> Option<(&'static str, String)> {
-    leases.look(update, answered, || clocks(answered.now_ns / SECOND))
+fn check_state(leases: &Leases, update: &StateUpdate, answered: Answered) -> Option<(&'static str, String)> {
+    leases.check_state(update, answered, || clocks(answered.now_ns / SECOND))
 }
 
 fn granted(ids: &[i64], ttl: i64) -> Table {
@@ -295,15 +296,16 @@ fn a_lease_that_ends_early_is_reported() {
     leases.promise(8, clocks(0), 10);
     leases.promise(9, clocks(0), 1);
     // This member never had the leases.
-    assert_eq!(look(&leases, &without, answered(2, 1, 5)), None);
-    assert_eq!(look(&leases, &with, answered(0, 1, 5)), None);
+    assert_eq!(check_state(&leases, &without, answered(2, 1, 5)), None);
+    assert_eq!(check_state(&leases, &with, answered(0, 1, 5)), None);
     leases.revoke(8);
-    let (rule, text) = look(&leases, &without, answered(0, 1, 5)).expect("lease 7 has five seconds left");
+    let (rule, text) =
+        check_state(&leases, &without, answered(0, 1, 5)).expect("lease 7 has five seconds left");
     assert!(rule == "lease-promise" && text.contains("lease 7"), "{text}");
     // In another life, and late enough.
-    assert_eq!(look(&leases, &with, answered(0, 2, 5)), None);
+    assert_eq!(check_state(&leases, &with, answered(0, 2, 5)), None);
     leases.promise(7, clocks(1), 10);
-    assert_eq!(look(&leases, &without, answered(0, 2, 11)), None);
+    assert_eq!(check_state(&leases, &without, answered(0, 2, 11)), None);
 }
 
 #[test]
@@ -316,8 +318,8 @@ fn a_lease_may_end_by_the_fastest_clock_and_no_sooner() {
     let end = |ms: u64| {
         let leases = Leases::default();
         leases.promise(7, vec![Moment(500), Moment(700)], 10);
-        assert_eq!(leases.look(&with, answered(0, 1, 0), Vec::new), None);
-        leases.look(&without, answered(0, 1, 0), || vec![Moment(500), Moment(700 + ms * 1_000_000)])
+        assert_eq!(leases.check_state(&with, answered(0, 1, 0), Vec::new), None);
+        leases.check_state(&without, answered(0, 1, 0), || vec![Moment(500), Moment(700 + ms * 1_000_000)])
     };
     assert_eq!(end(10_000), None);
     assert!(end(9_999).is_some_and(|(_, text)| text.contains("9999 of its 10000 ms")));
@@ -329,11 +331,11 @@ fn a_leader_that_does_not_revoke_an_expired_lease_is_reported() {
     let (with, without) = (update(&store, granted(&[7], 10), 1), update(&store, Table::new(), 1));
     let leads = |now| Answered { led_write: true, ..answered(0, 1, now) };
     let schedule = |leases: &Leases, third: Answered| {
-        leases.asked(7, 2 * SECOND);
-        assert_eq!(look(leases, &with, leads(1)), None);
+        leases.extension_ended(7, 2 * SECOND);
+        assert_eq!(check_state(leases, &with, leads(1)), None);
         // The lease ran out at 12.7 s by the slowest clock; the write of 14 s may be before the revocation in the log.
-        assert_eq!(look(leases, &with, leads(14)), None);
-        rule(look(leases, &with, third))
+        assert_eq!(check_state(leases, &with, leads(14)), None);
+        rule(check_state(leases, &with, third))
     };
     assert_eq!(schedule(&Leases::default(), leads(15)), Some("lease-late"));
     let other_life = Answered { life: 2, ..leads(15) };
@@ -343,11 +345,11 @@ fn a_leader_that_does_not_revoke_an_expired_lease_is_reported() {
     assert_eq!(schedule(&Leases::default(), early), None, "it was asked before the other was answered");
 
     let renewed = Leases::default();
-    renewed.asked(7, 5 * SECOND);
+    renewed.extension_ended(7, 5 * SECOND);
     assert_eq!(schedule(&renewed, leads(15)), None, "a client renewed it");
     let renewing = Leases::default();
-    renewing.ask(7);
-    renewing.ask(7);
+    renewing.extension_sent(7);
+    renewing.extension_sent(7);
     assert_eq!(schedule(&renewing, leads(15)), None, "a client may be renewing it just now");
     let transferred = Leases::default();
     transferred.transfer();
@@ -363,9 +365,9 @@ fn a_leader_that_does_not_revoke_an_expired_lease_is_reported() {
 
     let in_time = Leases::default();
     for now in [1, 14] {
-        assert_eq!(look(&in_time, &with, leads(now)), None);
+        assert_eq!(check_state(&in_time, &with, leads(now)), None);
     }
-    assert_eq!(look(&in_time, &without, leads(15)), None);
+    assert_eq!(check_state(&in_time, &without, leads(15)), None);
 }
 
 #[test]
@@ -374,7 +376,7 @@ fn a_lease_that_begins_anew_is_reported_with_the_time_that_was_left() {
     let mut table = Table::new();
     table.restore(7, 10, 1);
     let with = update(&store, table, 1);
-    let leads = |now| look(&leases, &with, Answered { led_write: true, ..answered(0, 1, now) });
+    let leads = |now| check_state(&leases, &with, Answered { led_write: true, ..answered(0, 1, now) });
     assert_eq!((leads(1), leads(3)), (None, None));
     let (rule, text) = leads(4).expect("it had one second at 1 s");
     assert_eq!(rule, "lease-late");
@@ -389,7 +391,7 @@ fn a_lease_that_never_ends_is_reported() {
     // Ten seconds and an election by the slowest clock, and a second for the revocation.
     assert_eq!(overdue(&leases, 13 * SECOND), None);
     assert!(overdue(&leases, 14 * SECOND).is_some_and(|text| text.contains("lease 7")));
-    leases.asked(7, 4 * SECOND);
+    leases.extension_ended(7, 4 * SECOND);
     assert_eq!(overdue(&leases, 14 * SECOND), None);
     assert!(overdue(&leases, 16 * SECOND).is_some());
     assert_eq!(leases.overdue(&update(&store, Table::new(), 1), 0, 99 * SECOND, Span::millis(100)), None);
@@ -399,9 +401,9 @@ fn a_lease_that_never_ends_is_reported() {
 fn a_renewal_of_an_expired_lease_is_reported() {
     let leases = Leases::default();
     let store = Store::new(SeededBugs::NONE);
-    assert_eq!(look(&leases, &update(&store, granted(&[7], 1), 1), answered(0, 1, 1)), None);
+    assert_eq!(check_state(&leases, &update(&store, granted(&[7], 1), 1), answered(0, 1, 1)), None);
     assert_eq!(leases.renewed(7, 2 * SECOND), None);
-    assert_eq!(look(&leases, &update(&store, Table::new(), 2), answered(0, 1, 5)), None);
+    assert_eq!(check_state(&leases, &update(&store, Table::new(), 2), answered(0, 1, 5)), None);
     assert_eq!(leases.renewed(7, 5 * SECOND - 1), None, "it may have been there when it was asked about");
     assert!(leases.renewed(7, 6 * SECOND).is_some_and(|text| text.contains("1000 ms")));
     assert_eq!(leases.renewed(8, 6 * SECOND), None, "its end was not seen");
@@ -414,7 +416,8 @@ fn a_key_that_disagrees_with_its_lease_is_reported() {
     write.put(b"k0", b"a", -7);
     write.put(b"k1", b"b", 0);
     write.finish();
-    let look = |table| rule(self::look(&Leases::default(), &update(&store, table, 1), answered(0, 1, 1)));
+    let check_state =
+        |table| rule(self::check_state(&Leases::default(), &update(&store, table, 1), answered(0, 1, 1)));
     let hanging = |on: &[(i64, &[u8])]| {
         let mut table = granted(&[-7, 8], 10);
         for (id, key) in on {
@@ -422,15 +425,15 @@ fn a_key_that_disagrees_with_its_lease_is_reported() {
         }
         table
     };
-    assert_eq!(look(hanging(&[(-7, b"k0")])), None);
-    assert_eq!(look(hanging(&[])), Some("lease-keys"), "it carries the lease and does not hang on it");
-    assert_eq!(look(hanging(&[(-7, b"k0"), (8, b"k0")])), Some("lease-keys"), "it hangs on two");
+    assert_eq!(check_state(hanging(&[(-7, b"k0")])), None);
+    assert_eq!(check_state(hanging(&[])), Some("lease-keys"), "it carries the lease and does not hang on it");
+    assert_eq!(check_state(hanging(&[(-7, b"k0"), (8, b"k0")])), Some("lease-keys"), "it hangs on two");
     assert_eq!(
-        look(hanging(&[(-7, b"k0"), (8, b"k9")])),
+        check_state(hanging(&[(-7, b"k0"), (8, b"k9")])),
         Some("lease-keys"),
         "a key that is not there hangs"
     );
-    assert_eq!(look(granted(&[8], 10)), Some("lease-keys"), "its lease is gone");
+    assert_eq!(check_state(granted(&[8], 10)), Some("lease-keys"), "its lease is gone");
 }
 
 /// Writes a contender's key or a guarded value, in a revision of its own.
@@ -492,7 +495,7 @@ fn made(store: &Store) -> BTreeMap<i64, Vec<Record>> {
     made
 }
 
-fn wish() -> WatchOptions {
+fn options() -> WatchOptions {
     WatchOptions { key: b"k".to_vec(), range_end: b"l".to_vec(), prev_kv: true, ..WatchOptions::default() }
 }
 
@@ -522,13 +525,13 @@ fn watched_store() -> Store {
     store
 }
 
-fn watched(from: i64) -> Watched {
-    let watched = Watched::new(wish());
+fn watched(from: i64) -> WatchHistory {
+    let watched = WatchHistory::new(options());
     assert_eq!(watched.hear(&WatchResponse { created: true, ..reply(from - 1, vec![]) }), Ok(true));
     watched
 }
 
-fn check(watched: &Watched, store: &Store, compactions: &BTreeSet<i64>) -> Result<(), String> {
+fn check(watched: &WatchHistory, store: &Store, compactions: &BTreeSet<i64>) -> Result<(), String> {
     watches::check(watched, &watches::events_of(&made(store)), compactions)
 }
 
@@ -605,7 +608,7 @@ fn no_event_follows_progress_beyond_it() {
 fn a_watch_begins_at_its_start_revision() {
     let store = watched_store();
     let from = |start| {
-        let watched = Watched::new(WatchOptions { start, ..wish() });
+        let watched = WatchHistory::new(WatchOptions { start, ..options() });
         let begin = watched.opened(0, 0, 3, -1);
         watched.hear(&WatchResponse { created: true, ..reply(3, vec![]) }).unwrap();
         (begin, watched)
@@ -629,7 +632,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
     write.put(b"k1", b"a", 0);
     write.finish();
     let run_plan = |fragment, marks: [bool; 2]| {
-        let watched = Watched::new(WatchOptions { fragment, ..wish() });
+        let watched = WatchHistory::new(WatchOptions { fragment, ..options() });
         watched.hear(&WatchResponse { created: true, ..reply(1, vec![]) }).unwrap();
         for (event, mark) in events(&store, 2).into_iter().zip(marks) {
             watched.hear(&WatchResponse { fragment: mark, ..reply(2, vec![event]) })?;
@@ -653,7 +656,7 @@ fn a_revision_is_split_only_into_marked_fragments() {
 fn a_watch_that_starts_below_a_compaction_is_cancelled() {
     let store = watched_store();
     let opened = |compacted| {
-        let watched = Watched::new(WatchOptions { start: Start::Past(3), ..wish() });
+        let watched = WatchHistory::new(WatchOptions { start: Start::Past(3), ..options() });
         assert_eq!(watched.opened(0, 0, 5, compacted), 2);
         watched.hear(&WatchResponse { created: true, ..reply(5, vec![]) }).unwrap();
         watched
@@ -686,7 +689,7 @@ fn a_compaction_keeps_the_last_change_of_a_key_at_its_revision() {
     assert!(has_reached(&heard(vec![]), 2, &made(&store), &BTreeSet::new()));
     assert!(check(&heard(vec![]), &store, &bounds).is_err());
 
-    let puts_alone = Watched::new(WatchOptions { no_deletes: true, ..wish() });
+    let puts_alone = WatchHistory::new(WatchOptions { no_deletes: true, ..options() });
     puts_alone.hear(&WatchResponse { created: true, ..reply(1, vec![]) }).unwrap();
     assert!(has_reached(&puts_alone, 2, &made(&store), &bounds), "the compaction has removed the put");
     assert!(!has_reached(&puts_alone, 2, &made(&store), &BTreeSet::new()));
@@ -696,7 +699,7 @@ fn a_compaction_keeps_the_last_change_of_a_key_at_its_revision() {
 fn fragments_are_in_order_and_optional_fields_are_requested() {
     let store = watched_store();
     let pieces = || {
-        let watched = Watched::new(WatchOptions { fragment: true, ..wish() });
+        let watched = WatchHistory::new(WatchOptions { fragment: true, ..options() });
         watched.opened(0, 0, 1, 0);
         assert_eq!(watched.hear(&WatchResponse { created: true, ..reply(1, vec![]) }), Ok(true));
         watched
@@ -711,7 +714,7 @@ fn fragments_are_in_order_and_optional_fields_are_requested() {
     assert_eq!(turned.hear(&piece(3, true)), Ok(true));
     assert!(turned.hear(&piece(2, false)).is_err());
     assert!(watched(2).hear(&reply(2, events(&store, 3))).unwrap_err().contains("in a reply of revision 2"));
-    let plain = Watched::new(WatchOptions { prev_kv: false, ..wish() });
+    let plain = WatchHistory::new(WatchOptions { prev_kv: false, ..options() });
     plain.opened(0, 0, 1, 0);
     plain.hear(&WatchResponse { created: true, ..reply(2, vec![]) }).unwrap();
     assert!(plain.hear(&reply(3, events(&store, 3))).unwrap_err().contains("nobody had asked"));
@@ -751,18 +754,18 @@ fn the_changed_keys_of_a_revision_are_those_of_its_write() {
             write.put(key.as_bytes(), b"a", 0);
         }
         write.finish();
-        checkers::linearizable(Seen {
+        checkers::linearizable(RunHistory {
             history: &history,
             made: &made(&store),
-            initial: &Initial::default(),
+            initial: &InitialStore::default(),
             compacts: false,
         })
     };
-    assert!(matches!(changed(&["k0"]), Linear::Legal(_)));
+    assert!(matches!(changed(&["k0"]), Linearizability::Legal(_)));
     assert!(
-        matches!(changed(&["k0", "k1"]), Linear::Illegal(text) if text.contains("what changed was k0, k1"))
+        matches!(changed(&["k0", "k1"]), Linearizability::Illegal(text) if text.contains("what changed was k0, k1"))
     );
-    assert!(matches!(changed(&["k1"]), Linear::Illegal(_)));
+    assert!(matches!(changed(&["k1"]), Linearizability::Illegal(_)));
 }
 
 #[test]

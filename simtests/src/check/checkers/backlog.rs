@@ -4,7 +4,7 @@ use detcd_core::{Limits, StateUpdate};
 use detcd_runtime_sim::Slot;
 use std::collections::BTreeMap;
 
-/// A put earns at least this many visits.
+/// For each put, a compaction under way visits at least this many records.
 fn earned_min() -> u64 {
     let upkeep = Limits::ALL.iter().find(|limit| limit.name == "upkeep");
     upkeep.map_or(1, |limit| limit.least as u64)
@@ -51,7 +51,7 @@ impl Backlogs {
                 )
             });
         }
-        // A compaction that is under way, and those that wait.
+        // One walk over the records for the compaction under way, and more for those that wait.
         let walks = 1 + keyspace.pending_compactions().div_ceil(joined_max) as u64;
         let visits = keyspace.records() as u64 + keyspace.bytes_total() / BYTES_PER_VISIT;
         let puts_max = puts + walks * visits / earned_min();

@@ -7,7 +7,7 @@ use detcd_proto::{etcdserverpb as pb, mvccpb};
 use detcd_runtime_sim::Slot;
 
 /// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
-/// `deadline` (simulated nanoseconds). Returns what is in the way then.
+/// `deadline` (simulated nanoseconds). Returns the obstacle if they have not converged by then.
 pub async fn converge(cluster: &Cluster, deadline: u64) -> Option<String> {
     loop {
         let obstacle = obstacle(cluster)?;
@@ -40,7 +40,7 @@ fn obstacle(cluster: &Cluster) -> Option<String> {
     if equal && first.leader.is_some() {
         return None;
     }
-    // The first of these keeps the others from being equal.
+    // Only the first disagreement is named, since it causes the later ones.
     let what = if raft_statuses.iter().any(|(_, status)| status.leader.is_none()) {
         "a leader"
     } else if raft_statuses

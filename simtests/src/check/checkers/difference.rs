@@ -12,7 +12,7 @@ use std::{
 
 /// A part of a state. The first that differs is reported, so causes come before what follows from them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum StatePart {
     Compaction,
     /// A revision and the position in it.
     Change(i64, i64),
@@ -31,23 +31,23 @@ enum Part {
     Hash,
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for StatePart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Part::Compaction => f.write_str("the compacted revision"),
-            Part::Change(revision, _) => write!(f, "revision {revision}"),
-            Part::Key(key) => write!(f, "key {}", Quoted(key)),
-            Part::Revision => f.write_str("the newest revision"),
-            Part::Lease(id) => write!(f, "lease {id}"),
-            Part::Authentication => f.write_str("authentication"),
-            Part::User(name) => write!(f, "user \"{name}\""),
-            Part::Role(name) => write!(f, "role \"{name}\""),
-            Part::Member(name) => write!(f, "member {name}"),
-            Part::Removed(name) => write!(f, "removed member {name}"),
-            Part::Alarm(text) => write!(f, "alarm {text}"),
-            Part::ClusterVersion => f.write_str("the cluster version"),
-            Part::Downgrade => f.write_str("the downgrade"),
-            Part::Hash => f.write_str("the hash of all keys"),
+            StatePart::Compaction => f.write_str("the compacted revision"),
+            StatePart::Change(revision, _) => write!(f, "revision {revision}"),
+            StatePart::Key(key) => write!(f, "key {}", Quoted(key)),
+            StatePart::Revision => f.write_str("the newest revision"),
+            StatePart::Lease(id) => write!(f, "lease {id}"),
+            StatePart::Authentication => f.write_str("authentication"),
+            StatePart::User(name) => write!(f, "user \"{name}\""),
+            StatePart::Role(name) => write!(f, "role \"{name}\""),
+            StatePart::Member(name) => write!(f, "member {name}"),
+            StatePart::Removed(name) => write!(f, "removed member {name}"),
+            StatePart::Alarm(text) => write!(f, "alarm {text}"),
+            StatePart::ClusterVersion => f.write_str("the cluster version"),
+            StatePart::Downgrade => f.write_str("the downgrade"),
+            StatePart::Hash => f.write_str("the hash of all keys"),
         }
     }
 }
@@ -55,27 +55,27 @@ impl fmt::Display for Part {
 /// Returns `revision 41 (m1: put "k3"="a", m2: nothing)`, or None if both are equal.
 pub fn difference((one, name): (&View, &str), (other, other_name): (&View, &str)) -> Option<String> {
     let (ours, theirs) = (parts(one), parts(other));
-    let all: BTreeSet<&Part> = ours.keys().chain(theirs.keys()).collect();
+    let all: BTreeSet<&StatePart> = ours.keys().chain(theirs.keys()).collect();
     let part = all.into_iter().find(|part| ours.get(part) != theirs.get(part))?;
-    let value = |parts: &BTreeMap<Part, String>| parts.get(part).cloned().unwrap_or("nothing".into());
+    let value = |parts: &BTreeMap<StatePart, String>| parts.get(part).cloned().unwrap_or("nothing".into());
     Some(format!("{part} ({name}: {}, {other_name}: {})", value(&ours), value(&theirs)))
 }
 
-fn parts(view: &View) -> BTreeMap<Part, String> {
+fn parts(view: &View) -> BTreeMap<StatePart, String> {
     let keyspace = &view.keyspace;
     let bound = keyspace.compact_revision();
     let mut parts = BTreeMap::from([
-        (Part::Compaction, bound.to_string()),
-        (Part::Revision, keyspace.revision().to_string()),
-        (Part::Hash, format!("{:08x}", keyspace.hash_kv(0).map_or(0, |hash| hash.hash))),
-        (Part::Authentication, authentication(view)),
+        (StatePart::Compaction, bound.to_string()),
+        (StatePart::Revision, keyspace.revision().to_string()),
+        (StatePart::Hash, format!("{:08x}", keyspace.hash_kv(0).map_or(0, |hash| hash.hash))),
+        (StatePart::Authentication, authentication(view)),
     ]);
     for record in keyspace.changes(0) {
-        parts.insert(Part::Change(record.mod_revision(), record.sub()), change(record));
+        parts.insert(StatePart::Change(record.mod_revision(), record.sub()), change(record));
     }
     if bound > 0 {
         for record in keyspace.range(&KeyRange::all(), bound) {
-            parts.insert(Part::Key(record.key().to_vec()), change(record));
+            parts.insert(StatePart::Key(record.key().to_vec()), change(record));
         }
     }
     for (&id, lease) in view.leases.iter() {
@@ -86,15 +86,15 @@ fn parts(view: &View) -> BTreeMap<Part, String> {
             String::new()
         };
         let keys = if keys.is_empty() { "no key".to_owned() } else { keys.join(" ") };
-        parts.insert(Part::Lease(id), format!("{} s{left}, on {keys}", lease.ttl));
+        parts.insert(StatePart::Lease(id), format!("{} s{left}, on {keys}", lease.ttl));
     }
     for (name, user) in view.auth.users() {
         let text = format!("roles {:?}, password {}", user.roles(), Quoted(user.password_hash()));
-        parts.insert(Part::User(String::from_utf8_lossy(name).into_owned()), text);
+        parts.insert(StatePart::User(String::from_utf8_lossy(name).into_owned()), text);
     }
     for (name, role) in view.auth.roles() {
         let permissions: Vec<String> = role.permissions().iter().map(permission).collect();
-        parts.insert(Part::Role(String::from_utf8_lossy(name).into_owned()), permissions.join(" "));
+        parts.insert(StatePart::Role(String::from_utf8_lossy(name).into_owned()), permissions.join(" "));
     }
     let name = |id: u64| {
         let member = view.members.iter().find(|member| member.id.0 == id && !member.name.is_empty());
@@ -108,15 +108,19 @@ fn parts(view: &View) -> BTreeMap<Part, String> {
             member.peer_urls.join(" "),
             member.client_urls.join(" ")
         );
-        parts.insert(Part::Member(format!("{:x}", member.id.0)), text);
+        parts.insert(StatePart::Member(format!("{:x}", member.id.0)), text);
     }
     for id in view.removed.iter() {
-        parts.insert(Part::Removed(format!("{:x}", id.0)), "removed".into());
+        parts.insert(StatePart::Removed(format!("{:x}", id.0)), "removed".into());
     }
     for alarm in view.alarms.iter() {
-        parts.insert(Part::Alarm(format!("{} of {}", kind(alarm), name(alarm.member_id))), "active".into());
+        parts.insert(
+            StatePart::Alarm(format!("{} of {}", kind(alarm), name(alarm.member_id))),
+            "active".into(),
+        );
     }
-    let versions = [(Part::ClusterVersion, &view.cluster_version), (Part::Downgrade, &view.downgrade)];
+    let versions =
+        [(StatePart::ClusterVersion, &view.cluster_version), (StatePart::Downgrade, &view.downgrade)];
     parts.extend(versions.into_iter().filter_map(|(part, text)| Some((part, text.as_deref()?.clone()))));
     parts
 }

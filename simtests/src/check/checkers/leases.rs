@@ -35,9 +35,9 @@ use detcd_proto::etcdserverpb::LeaseTimeToLiveResponse;
 use detcd_runtime_sim::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most real time that passes while the slowest clock counts 1000.
+/// The most simulated time that passes while the slowest clock counts 1000.
 const SLOWEST_PERMILLE: u64 = 1_060;
-/// A revocation's time after everything healed, in nanoseconds.
+/// The time that a revocation may take after everything has healed.
 const REVOCATION_NS: u64 = 1_000_000_000;
 
 /// The pause before a leader proposes a refused revocation again.
@@ -48,14 +48,14 @@ pub struct Leases(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// In nanoseconds. Ends are in simulated time, promises in that of the members' clocks.
+    /// Promised times to live, by the members' clocks, and ends of leases, in simulated time. Both are nanoseconds.
     promises: lease::Leases,
     /// The leases that each member shows in its present life.
     shown: BTreeMap<Slot, (u64, BTreeSet<i64>)>,
     shown_since: BTreeMap<(Slot, i64), u64>,
     /// The last state of each member, by life and applied index, whose leases were compared with the keys and with
     /// those before.
-    placed: BTreeMap<Slot, (u64, u64)>,
+    last_checked: BTreeMap<Slot, (u64, u64)>,
     /// When a grant or a renewal of a lease can have been applied last.
     renewed: BTreeMap<i64, u64>,
     /// Grants and renewals in flight, per lease.
@@ -86,12 +86,12 @@ struct Checkpoint {
 #[derive(Clone, Copy, Debug)]
 struct Due {
     at_ns: u64,
-    /// The one that makes it earlier.
+    /// The checkpoint because of which the lease is due before its whole time to live.
     checkpoint: Option<Checkpoint>,
 }
 
 impl Due {
-    /// In brackets, which fingerprints ignore.
+    /// The time left at the checkpoint, for a violation's text. It is in brackets, which fingerprints ignore.
     fn left(self, now_ns: u64) -> String {
         self.checkpoint.map_or(String::new(), |Checkpoint { remaining, seen_ns, .. }| {
             format!(" ({remaining} s was left {} ms ago)", now_ns.saturating_sub(seen_ns) / 1_000_000)
@@ -113,17 +113,17 @@ struct Leader {
 pub struct Answered {
     pub member: Slot,
     pub life: u64,
-    /// When it came to the member, in simulated nanoseconds.
+    /// When the request reached the member, in simulated nanoseconds.
     pub asked_ns: u64,
     pub now_ns: u64,
-    /// It was a write that succeeded, and the member led from its arrival on.
+    /// The request was a write that succeeded, and the member has led since it arrived.
     pub led_write: bool,
     pub election: Span,
 }
 
 impl Leases {
-    /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that bound
-    /// their uncommitted entries, or since authentication began after the proposal.
+    /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that
+    /// bound their uncommitted entries, or since authentication began after the proposal.
     pub fn expect(&self, transfers: bool, clocks_stop: bool, refuses: bool) {
         self.0.with(|inner| {
             inner.transferred |= transfers;
@@ -154,12 +154,12 @@ impl Leases {
     }
 
     /// A client is about to ask for a lease, or to renew it.
-    pub fn ask(&self, lease: i64) {
+    pub fn extension_sent(&self, lease: i64) {
         self.0.with(|inner| *inner.open.entry(lease).or_default() += 1);
     }
 
-    /// The request is over; it can be applied until `until_ns`.
-    pub fn asked(&self, lease: i64, until_ns: u64) {
+    /// A grant or a renewal has ended for its client. It can still be applied until `until_ns`.
+    pub fn extension_ended(&self, lease: i64, until_ns: u64) {
         self.0.with(|inner| {
             if let Some(open) = inner.open.get_mut(&lease) {
                 *open = open.saturating_sub(1);
@@ -212,15 +212,15 @@ impl Leases {
     }
 
     /// Checks the state of a member that has answered. Returns the broken rule, and how.
-    pub fn look(
+    pub fn check_state(
         &self,
         update: &StateUpdate,
         answered: Answered,
         clocks: impl Fn() -> Vec<Moment>,
     ) -> Option<Finding> {
-        // One state of a member needs one look, however many answers it gives.
+        // One state of a member is checked once, however many answers it gives.
         let state = (answered.life, update.raft_status.applied);
-        let is_known = self.0.with(|inner| inner.placed.get(&answered.member) == Some(&state));
+        let is_known = self.0.with(|inner| inner.last_checked.get(&answered.member) == Some(&state));
         let early = || self.0.with(|inner| inner.early(update, answered, clocks));
         let early = if is_known { None } else { early().map(|text| ("lease-promise", text)) };
         let late = || self.0.with(|inner| inner.late(update, answered)).map(|text| ("lease-late", text));
@@ -228,13 +228,13 @@ impl Leases {
             if is_known {
                 return None;
             }
-            self.0.with(|inner| inner.placed.insert(answered.member, state));
+            self.0.with(|inner| inner.last_checked.insert(answered.member, state));
             misplaced(update).map(|text| ("lease-keys", format!("at m{}: {text}", answered.member + 1)))
         };
         early.or_else(late).or_else(keys)
     }
 
-    /// A lease that a member shows although it had time to be revoked since `led_ns`, when everything was well.
+    /// Finds a lease that a member shows although the leader, which has led since `led_ns`, had time to revoke it.
     pub fn overdue(&self, update: &StateUpdate, led_ns: u64, now_ns: u64, election: Span) -> Option<String> {
         let term = update.raft_status.term;
         update.view.leases.iter().find_map(|(&lease, granted)| {
@@ -257,17 +257,20 @@ impl ClientObserver for Leases {
                 {
                     self.revoke(id);
                 }
-                self.ask(extended_by(call)?);
+                self.extension_sent(extended_by(call)?);
             }
             ClientEvent::Answering(&Answer { member, life, arrived_ns, state, led_write, .. }) => {
                 let now_ns = cluster.handle().now();
                 let answered = Answered { member, life, asked_ns: arrived_ns, now_ns, led_write, election };
-                return self.look(state, answered, || cluster.clocks());
+                return self.check_state(state, answered, || cluster.clocks());
             }
             ClientEvent::Ended { call, sent_ns, clocks, outcome } => {
                 let (lease, now_ns) = (extended_by(call)?, cluster.handle().now());
                 let is_unknown = matches!(outcome, Outcome::Unknown(_));
-                self.asked(lease, if is_unknown { unheard_until(now_ns, election) } else { now_ns });
+                self.extension_ended(
+                    lease,
+                    if is_unknown { unheard_until(now_ns, election) } else { now_ns },
+                );
                 let &Outcome::Ok(Response::LeaseGrant { id, ttl, .. }) = outcome else { return None };
                 self.promise(id, clocks.to_vec(), ttl);
                 if matches!(call, Call::KeepAlive(_)) {
@@ -340,7 +343,7 @@ impl Inner {
         early
     }
 
-    /// A lease that a leader shows though it had to revoke it.
+    /// Finds a lease that a leader shows although it had to revoke it.
     fn late(&mut self, update: &StateUpdate, answered: Answered) -> Option<String> {
         let Answered { member, life, asked_ns, now_ns, led_write, election } = answered;
         if !led_write || self.clocks_stop {
@@ -433,7 +436,7 @@ fn unheard_until(now_ns: u64, election: Span) -> u64 {
     now_ns.saturating_add(at_the_slowest(request_timeout(election).times(2)))
 }
 
-/// A key whose lease disagrees with the lease's keys.
+/// Finds a key whose lease disagrees with the lease's keys.
 fn misplaced(update: &StateUpdate) -> Option<String> {
     let (table, keyspace) = (&update.view.leases, &update.view.keyspace);
     for record in keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0) {
@@ -453,7 +456,7 @@ fn misplaced(update: &StateUpdate) -> Option<String> {
 
 /// After everything healed: waits until no member shows a lease, and returns one that stays too long. A member may lag
 /// for `snapshot_ns`, until it has its leader's snapshot.
-pub async fn run_out(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) -> Option<String> {
+pub async fn await_expiry(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) -> Option<String> {
     let (handle, election) = (cluster.handle(), cluster.settings().election);
     let (mut terms, mut led_ns, mut late_ns) = (Vec::new(), handle.now(), None);
     while !cluster.has_violation() {

@@ -1,5 +1,5 @@
 //! Locks and elections: [`lock::check`] on the revisions that members showed.
-use super::chronicle::{Made, event};
+use super::revisions::{RevisionRecords, event};
 use crate::world::{
     client::{
         events::{ClientEvent, ClientObserver, Finding},
@@ -17,14 +17,14 @@ use detcd_jepsen_like::check::{
 const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
 
 /// The number of guarded writes.
-pub fn guarded_writes(records: &Made) -> u64 {
+pub fn guarded_writes(records: &RevisionRecords) -> u64 {
     let is_guarded =
         |record: &&Record| !record.is_tombstone() && KEYS.token(record.key(), record.value()).is_some();
     records.values().flatten().filter(is_guarded).count() as u64
 }
 
 /// The first guarded write by a client that did not hold the lock.
-pub fn fenced(records: &Made) -> Option<String> {
+pub fn fenced(records: &RevisionRecords) -> Option<String> {
     let (violations, _) = lock::check(&made(records), KEYS, &[]);
     violations.into_iter().find_map(|violation| match violation {
         Violation::Late { revision, token, newest } => Some(format!(
@@ -41,17 +41,17 @@ pub fn fenced(records: &Made) -> Option<String> {
     })
 }
 
-/// Only what the lock checker looks at, but every revision.
-fn made(records: &Made) -> watch::Made {
+/// The events of every revision, reduced to the keys that the lock checker reads.
+fn made(records: &RevisionRecords) -> watch::Made {
     let is_lock = |record: &&Record| record.key() == GUARDED || record.key().starts_with(PREFIX);
     records.iter().map(|(&at, records)| (at, records.iter().filter(is_lock).map(event).collect())).collect()
 }
 
 /// The locks that members' services have granted in a run.
 #[derive(Clone, Default)]
-pub struct Turns(Shared<Vec<Granted>>);
+pub struct LockGrants(Shared<Vec<Granted>>);
 
-impl Turns {
+impl LockGrants {
     fn grant(&self, granted: Granted) {
         self.0.lock().push(granted);
     }
@@ -61,7 +61,7 @@ impl Turns {
     }
 
     /// The first lock that was granted to a key that was not the oldest.
-    pub fn granted(&self, records: &Made) -> Option<String> {
+    pub fn granted(&self, records: &RevisionRecords) -> Option<String> {
         let granted = self.0.lock();
         let (violations, _) = lock::check(&made(records), KEYS, &granted);
         let index = |violation: &Violation| match violation {
@@ -78,7 +78,7 @@ impl Turns {
     }
 }
 
-impl ClientObserver for Turns {
+impl ClientObserver for LockGrants {
     fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
         if let ClientEvent::TurnGranted(granted) | ClientEvent::LeaderNamed(granted) = event {
             self.grant(granted.clone());
@@ -93,9 +93,9 @@ mod tests {
     use detcd_core::{SeededBugs, store::Store};
 
     /// Two queue at revisions 2 and 3; the first leaves at 4, the second at 5.
-    fn queue() -> Made {
+    fn queue() -> RevisionRecords {
         let mut store = Store::new(SeededBugs::NONE);
-        let mut made = Made::new();
+        let mut made = RevisionRecords::new();
         for (key, is_put) in [(b"turn/a", true), (b"turn/b", true), (b"turn/a", false), (b"turn/b", false)] {
             let mut write = store.begin();
             if is_put {
@@ -110,9 +110,9 @@ mod tests {
     }
 
     fn is_right(key: &[u8], from: i64, to: i64) -> bool {
-        let turns = Turns::default();
-        turns.grant(Granted { key: key.to_vec(), from, to });
-        turns.granted(&queue()).is_none()
+        let grants = LockGrants::default();
+        grants.grant(Granted { key: key.to_vec(), from, to });
+        grants.granted(&queue()).is_none()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
-    membership_log::{Acknowledged, Listed},
+    membership_log::{Acknowledged, ListedMember},
     shared::Shared,
 };
 use detcd_core::{Member, MemberId, StateUpdate};
@@ -20,11 +20,11 @@ struct Inner {
 
 impl Membership {
     /// Compares a member's list with the log's.
-    pub fn look(&self, cluster: &Cluster, slot: Slot, update: &StateUpdate) -> Option<String> {
+    pub fn check_state(&self, cluster: &Cluster, slot: Slot, update: &StateUpdate) -> Option<String> {
         let (applied, members) = (update.raft_status.applied, &update.view.members);
-        let expected = cluster.roster().at(applied)?;
+        let expected = cluster.membership_log().at(applied)?;
         self.0.lock().compared += 1;
-        let is_same = |(listed, member): (&Listed, &Member)| {
+        let is_same = |(listed, member): (&ListedMember, &Member)| {
             (listed.id, listed.is_learner, &listed.peer_urls)
                 == (member.id, member.is_learner, &member.peer_urls)
         };
@@ -39,7 +39,8 @@ impl Membership {
 
     /// Finds an acknowledged change that is not in the log.
     pub fn lost_change(&self, cluster: &Cluster) -> Option<String> {
-        let lost = *self.0.lock().acknowledged.iter().find(|&&change| !cluster.roster().contains(change))?;
+        let lost =
+            *self.0.lock().acknowledged.iter().find(|&&change| !cluster.membership_log().contains(change))?;
         Some(format!("an operator was told of {lost:?}, and the log does not say so"))
     }
 
@@ -53,7 +54,7 @@ impl ClientObserver for Membership {
     fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
         match event {
             ClientEvent::Answering(answer) => {
-                Some(("membership", self.look(cluster, answer.member, answer.state)?))
+                Some(("membership", self.check_state(cluster, answer.member, answer.state)?))
             }
             ClientEvent::MembershipChanged(change) => {
                 self.0.lock().acknowledged.push(change);

@@ -1,7 +1,7 @@
 //! Checkers of the whole run: histories, watches, leases, locks and states. Invariants that hold at every event are in
-//! `invariants`.
+//! `invariants`. Checkers that judge answers observe the events of `world::client::events`; the others are called by the
+//! final checks.
 mod backlog;
-mod chronicle;
 mod compacted;
 mod converged;
 pub mod difference;
@@ -10,25 +10,26 @@ mod linear;
 mod locks;
 mod membership;
 mod modelled;
-mod permits;
+mod permissions;
 pub mod queues;
-mod rebuilt;
-mod retained;
+mod retention;
+mod revisions;
 mod statuses;
 pub mod watches;
 mod work;
+mod written_logs;
 
-pub use chronicle::{Chronicle, Made, READER};
 pub use compacted::all_removed;
 pub use converged::{acknowledged, converge, equal_state, is_settled};
-pub use leases::{Answered, Leases, run_out};
-pub use linear::{Linear, Seen, impossible, linearizable};
-pub use locks::{Turns, fenced, guarded_writes};
+pub use leases::{Answered, Leases, await_expiry};
+pub use linear::{Linearizability, RunHistory, impossible, linearizable};
+pub use locks::{LockGrants, fenced, guarded_writes};
 pub use membership::Membership;
-pub use modelled::Modelled;
-pub use permits::Permits;
+pub use modelled::ModelComparison;
+pub use permissions::Permissions;
 pub use queues::Queues;
-pub use rebuilt::{Rebuilt, same_everywhere};
-pub use retained::{Retained, compactions};
+pub use retention::{Retention, compactions};
+pub use revisions::{READER, RevisionRecords, ShownRevisions};
 pub use statuses::Statuses;
 pub use work::{Expected, Work};
+pub use written_logs::{WrittenLogs, same_everywhere};

@@ -1,6 +1,6 @@
-//! A second opinion on state. Members share every bug of their core, so some runs also compare them with a
-//! [reference model](crate::check::reference) that applies the same entries: pairs, counts and hashes at current and old
-//! revisions, leases, and the files of checkpoints and snapshots.
+//! Members share every bug of their core, so some runs also compare them with a
+//! [reference model](crate::check::reference) that applies the same entries: pairs, counts and hashes at current and
+//! old revisions, leases, and the files of checkpoints and snapshots.
 //!
 //! States are collected during the run and compared after it, in the order of the log, so the first difference is the
 //! oldest one.
@@ -8,7 +8,7 @@ use crate::{
     check::quoted::Quoted,
     check::reference::{Lease, Model, Revision, Row, backend::Backend},
     world::cluster::Cluster,
-    world::origin::Beginning,
+    world::origin::InitialData,
     world::shared::Shared,
     world::wal::CHECKPOINTS,
 };
@@ -26,11 +26,11 @@ use std::{
     sync::Arc,
 };
 
-/// States that are collected during the storm.
+/// The number of states that are collected during the storm.
 const SAMPLES: u64 = 8;
 
 #[derive(Clone, Default)]
-pub struct Modelled {
+pub struct ModelComparison {
     /// The backend file with which every member began, if the log does not lead to its content.
     start: Option<Arc<Backend>>,
     samples: Shared<Vec<Sample>>,
@@ -50,7 +50,7 @@ enum State {
     Stored(Option<Box<Backend>>),
 }
 
-/// The first thing that differs.
+/// The first difference between the model and a member.
 #[derive(Debug, PartialEq)]
 pub struct Difference {
     what: String,
@@ -66,11 +66,11 @@ impl Display for Difference {
     }
 }
 
-impl Modelled {
-    /// For a run that starts with data.
-    pub fn behind(beginning: &Beginning) -> Modelled {
-        let start = beginning.backend().and_then(Backend::read).map(Arc::new);
-        Modelled { start, ..Modelled::default() }
+impl ModelComparison {
+    /// The comparison for a run that starts with data.
+    pub fn starting_from(initial_data: &InitialData) -> ModelComparison {
+        let start = initial_data.backend().and_then(Backend::read).map(Arc::new);
+        ModelComparison { start, ..ModelComparison::default() }
     }
 
     /// Collects states until the end of the storm, of one member at a time.

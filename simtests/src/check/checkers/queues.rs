@@ -13,10 +13,11 @@ use std::sync::{
 /// Simulated nanoseconds between two samples.
 const EVERY_NS: u64 = 100_000_000;
 
-/// Far more than a dozen clients and four peers can have in flight, and far less than a leaking queue reaches.
+/// The longest queue allowed: far more than a dozen clients and four peers have in flight, far less than a leak
+/// reaches.
 const WAITING_MAX: usize = 4_000;
-/// The same for the timers of the whole simulated world.
-const AGENDA_MAX: usize = 40_000;
+/// The most timers allowed in the whole simulated world.
+const TIMERS_MAX: usize = 40_000;
 
 /// Replies that a stream may hold: the events that a member keeps for a slow client, and as many answers as requests
 /// are read ahead. A watch can be cancelled without a request, once.
@@ -39,7 +40,7 @@ pub fn fault(name: &str, waiting: usize) -> Option<String> {
 pub struct Queues(Arc<AtomicU64>);
 
 impl Queues {
-    pub fn looks(&self) -> u64 {
+    pub fn samples(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
@@ -67,10 +68,10 @@ impl Queues {
             }
             handle.enter(|world| {
                 let timers = world.timers();
-                if timers > AGENDA_MAX {
+                if timers > TIMERS_MAX {
                     world.report_violation(
                         "bounded-queues",
-                        format!("{timers} timers are set, and {AGENDA_MAX} are too many"),
+                        format!("{timers} timers are set, and {TIMERS_MAX} are too many"),
                     );
                 }
             });

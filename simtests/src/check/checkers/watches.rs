@@ -1,12 +1,12 @@
 //! Watches: every watcher is told exactly the wanted changes of the revisions that members showed, and soon after
 //! everything has healed it has been told all of them.
-use super::chronicle::{Chronicle, event};
+use super::revisions::{ShownRevisions, event};
 use crate::{
     check::quoted::Quoted,
     world::{
         client::{
             events::{ClientEvent, ClientObserver, Finding},
-            watcher::Watched,
+            watcher::WatchHistory,
         },
         cluster::Cluster,
     },
@@ -28,31 +28,31 @@ impl ClientObserver for NoBrokenWatch {
     }
 }
 
-/// Waits for every watcher and checks everything that it was told. `compactions` are those that there may have been so
-/// far.
-pub async fn hear_out(
+/// Waits for every watcher and checks everything that it was told. `compactions` returns the revisions that may have
+/// been compacted so far. `first_number` is the number of the first watcher.
+pub async fn await_watchers(
     cluster: &Cluster,
-    chronicle: &Chronicle,
+    revisions: &ShownRevisions,
     compactions: impl Fn() -> BTreeSet<i64>,
-    watched: &[Watched],
+    histories: &[WatchHistory],
     first_number: usize,
 ) -> Option<String> {
     let handle = cluster.handle();
     let update = cluster.living().first().and_then(|&slot| cluster.update(slot))?;
     let revision = update.view.keyspace.revision();
-    let records = chronicle.records();
-    let made = if watched.is_empty() { Default::default() } else { events_of(&records) };
+    let records = revisions.records();
+    let made = if histories.is_empty() { Default::default() } else { events_of(&records) };
     let deadline = handle.now() + 3_000_000_000;
-    for (number, watched) in (first_number..).zip(watched) {
-        while !has_reached(watched, revision, &records, &compactions()) {
+    for (number, history) in (first_number..).zip(histories) {
+        while !has_reached(history, revision, &records, &compactions()) {
             if handle.now() >= deadline || cluster.has_violation() {
-                let next = watched.next_revision();
+                let next = history.next_revision();
                 return Some(format!("watcher {number} waits for revision {next}, and {revision} was made"));
             }
             handle.nap(20_000_000).await;
         }
-        handle.enter(|world| world.count_many("client: event heard", watched.events()));
-        if let Err(text) = check(watched, &made, &compactions()) {
+        handle.enter(|world| world.count_many("client: event heard", history.events()));
+        if let Err(text) = check(history, &made, &compactions()) {
             return Some(format!("watcher {number}: {text}"));
         }
     }
@@ -62,26 +62,26 @@ pub async fn hear_out(
 /// Whether the watcher was told every wanted change up to this revision. A compaction keeps of several changes of one
 /// key at its own revision only the last.
 pub fn has_reached(
-    watched: &Watched,
+    history: &WatchHistory,
     revision: i64,
     made: &BTreeMap<i64, Vec<Record>>,
     compactions: &BTreeSet<i64>,
 ) -> bool {
-    let next = watched.next_revision();
+    let next = history.next_revision();
     let is_due = |(at, records): (&i64, &Vec<Record>)| {
         records.iter().enumerate().any(|(i, record)| {
             let is_kept = || records[i + 1..].iter().all(|later| later.key() != record.key());
-            watched.wish().wants(record.key(), record.is_tombstone())
+            history.options().wants(record.key(), record.is_tombstone())
                 && (!compactions.contains(at) || is_kept())
         })
     };
     next > revision || next > 0 && !made.range(next..=revision).any(is_due)
 }
 
-/// Compares everything that the watcher was told with what was made. `compactions` are those that there may have
-/// been: they remove previous pairs, too.
-pub fn check(watched: &Watched, made: &Made, compactions: &BTreeSet<i64>) -> Result<(), String> {
-    watched.read(|heard| {
+/// Compares everything that the watcher was told with what was made. `compactions` are the revisions that may
+/// have been compacted: a compaction removes previous pairs, too.
+pub fn check(history: &WatchHistory, made: &Made, compactions: &BTreeSet<i64>) -> Result<(), String> {
+    history.read(|heard| {
         if let Some(wrong) = heard.difference(made, compactions) {
             return Err(format!(
                 "revision {} made {} wanted changes, and {} events were heard (made: {}; heard: {})",

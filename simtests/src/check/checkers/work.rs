@@ -22,10 +22,10 @@ pub struct Work {
     pub permits: u64,
     /// Lists of members that were compared with the log.
     pub lists: u64,
-    /// Status answers.
+    /// Answers to the status poller.
     pub statuses: u64,
     pub queue_looks: u64,
-    /// Automatic compactions.
+    /// Automatic compactions that were compared with the retention.
     pub compactions: u64,
 }
 

@@ -4,7 +4,7 @@
 use crate::{world::nemesis::names_damage, world::wal::is_log};
 use detcd_runtime_sim::{Slot, World, observer};
 
-/// The error of a failed disk. A full disk has another one, and is no reason to halt.
+/// The error text of a failed disk. A full disk has another one, and is no reason to halt.
 const EXCUSE: &str = "input/output error";
 
 pub struct HaltsWithReason {

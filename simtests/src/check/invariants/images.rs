@@ -54,7 +54,7 @@ struct Rows<'a> {
     loading: Loading,
     sound: &'a mut SoundRows,
     in_keyspace: bool,
-    /// Of the last row of the keyspace.
+    /// The revision of the last row of the keyspace that was read.
     revision: Option<(i64, i64)>,
 }
 

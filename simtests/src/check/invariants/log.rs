@@ -2,7 +2,7 @@
 //! of disks stay (Raft paper, sections 5.3 and 5.4, and figure 2).
 use super::unsynced::unsynced;
 use crate::{
-    world::membership_log::Roster,
+    world::membership_log::MembershipLog,
     world::wal::{EntryHash, FOLDER, Log, Record, hash, is_log, records},
 };
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub struct Durability {
     /// The term in which each of them was first known to be committed.
     terms: Vec<u64>,
     /// The voters after each membership change; `None`: all members vote.
-    roster: Option<Roster>,
+    membership_log: Option<MembershipLog>,
     /// Entries that change the members, as appended to any log.
     changes: BTreeMap<(u64, EntryHash), Bytes>,
     /// Entries that a new cluster begins with. They are the same on all members and committed by definition.
@@ -34,19 +34,19 @@ pub struct Durability {
 
 #[derive(Default)]
 struct Member {
-    /// As appended, synced or not.
+    /// The log as the member appended it, synced or not.
     written: Log,
     durable: Log,
-    /// Appended to a named segment and not synced.
+    /// Writes to a named segment that are not synced.
     pending: Vec<Arc<[Record]>>,
-    /// Appended to a segment that has no durable name yet.
+    /// Synced writes to a segment that has no durable name yet.
     unnamed: Vec<Arc<[Record]>>,
     /// The member has booted again, and its disk has not been read since.
     is_unread: bool,
     /// The log cannot be read; the member will report that itself.
     is_unreadable: bool,
-    /// The member has lost all checkpoints that its log begins from, so the next leader's checkpoint replaces the log, also
-    /// where both agree.
+    /// The member has lost all checkpoints that its log begins from, so the next leader's checkpoint replaces the log,
+    /// also where both agree.
     restarts: bool,
     /// The newest term of a leader that the member heard of in this life, or that its disk has.
     follows: u64,
@@ -99,17 +99,26 @@ impl Durability {
         let initial_entries = members as u64;
         let members: Vec<Member> = (0..members).map(|_| Member::default()).collect();
         let (committed, terms, changes) = (Vec::new(), Vec::new(), BTreeMap::new());
-        Durability { members, committed, terms, roster: None, changes, initial_entries, causes }
+        Durability { members, committed, terms, membership_log: None, changes, initial_entries, causes }
     }
 
-    /// For changing members: the first `initial_entries` slots hold the founders.
-    pub fn of_changing(roster: Roster, initial_entries: usize, places: usize, causes: bool) -> Durability {
+    /// The invariant for a cluster whose members change: the first `initial_entries` slots hold the founders.
+    pub fn of_changing(
+        membership_log: MembershipLog,
+        initial_entries: usize,
+        places: usize,
+        causes: bool,
+    ) -> Durability {
         let durability = Durability::new(places, causes);
-        Durability { roster: Some(roster), initial_entries: initial_entries as u64, ..durability }
+        Durability {
+            membership_log: Some(membership_log),
+            initial_entries: initial_entries as u64,
+            ..durability
+        }
     }
 
-    /// These entries are committed before the run begins.
-    pub fn behind(mut self, past: &[Entry]) -> Durability {
+    /// Adds the entries that were committed before the run.
+    pub fn starting_from(mut self, past: &[Entry]) -> Durability {
         for entry in past {
             let hash = hash(entry);
             if let Some(data) =
@@ -125,7 +134,8 @@ impl Durability {
 
     /// The slots of the voters for this entry, by one configuration or the one before, if members change.
     fn voter_sets(&self, index: u64, world: &World) -> Vec<Vec<Slot>> {
-        let Some(roster) = self.roster.as_ref().filter(|_| index > self.initial_entries) else {
+        let Some(membership_log) = self.membership_log.as_ref().filter(|_| index > self.initial_entries)
+        else {
             let is_founder = |slot: &Slot| (*slot as u64) < self.initial_entries;
             return vec![(0..self.members.len()).filter(is_founder).collect()];
         };
@@ -133,13 +143,13 @@ impl Durability {
         // A voter whose slot holds another member by now counts as one without entries.
         let places =
             |voters: Vec<MemberId>| voters.iter().map(|id| place(id).unwrap_or(usize::MAX)).collect();
-        roster.voters_of(index).into_iter().map(places).collect()
+        membership_log.voters_of(index).into_iter().map(places).collect()
     }
 
     /// The entry that a majority of one of the configurations has on disk at this index.
     fn agreed(&self, index: u64, world: &World) -> Option<EntryHash> {
         let at = |slot: Slot| self.members.get(slot).and_then(|member| member.durable.at(index));
-        if self.roster.is_none() {
+        if self.membership_log.is_none() {
             return held_by_majority((0..self.members.len()).map(at));
         }
         let voter_sets = self.voter_sets(index, world);
@@ -151,8 +161,8 @@ impl Durability {
         self.committed.push(hash);
         self.terms.push(term);
         let index = self.committed.len() as u64;
-        if let Some(roster) = &self.roster {
-            roster.committed(index, self.changes.get(&(index, hash)).map(|change| &change[..]));
+        if let Some(membership_log) = &self.membership_log {
+            membership_log.committed(index, self.changes.get(&(index, hash)).map(|change| &change[..]));
         }
     }
 
@@ -244,7 +254,8 @@ impl Durability {
         if commit <= self.initial_entries {
             return;
         }
-        let is_alone = self.roster.as_ref().is_some_and(|roster| roster.alone() == Some(by));
+        let is_alone =
+            self.membership_log.as_ref().is_some_and(|membership_log| membership_log.alone() == Some(by));
         while (self.committed.len() as u64) < commit {
             let index = self.committed.len() as u64 + 1;
             let own = self.members[by].written.at(index).filter(|_| is_alone);
@@ -406,7 +417,7 @@ fn held_by_majority(held: impl ExactSizeIterator<Item = Option<EntryHash>> + Clo
     held.clone().flatten().find(|hash| holders(hash) > held.len() / 2)
 }
 
-/// A change of the hard state that Raft forbids.
+/// Describes a change of the hard state that Raft forbids.
 pub(crate) fn state_fault(before: &HardState, after: &HardState) -> Option<String> {
     let told = |state: &HardState| {
         let vote = if state.vote == 0 { "nobody".to_owned() } else { format!("{:x}", state.vote) };

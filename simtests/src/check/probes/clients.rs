@@ -179,7 +179,7 @@ fn reply_heard(reply: &WatchResponse, world: &mut World) {
     }
 }
 
-/// The counter for replies that are worth counting.
+/// The name under which a reply is counted among the clients' actions, if it has one.
 fn worth_counting(reply: &WatchResponse) -> Option<&'static str> {
     if reply.canceled && reply.compact_revision > 0 {
         Some("client: watch cancelled as compacted")

@@ -36,7 +36,7 @@ const NOTES: [(&str, &str); 31] = [
     ("the log ends before the commit index", "rare: a log ends before what was committed"),
 ];
 
-/// The same for the text after `reason=`.
+/// The text after `reason=` in a log line, and the event that it shows.
 const REASONS: [(&str, &str); 2] = [
     ("only a leader knows the read index", "seen: a read is asked of a member that does not lead"),
     ("its proposal was dropped", "seen: a forwarded proposal is dropped"),

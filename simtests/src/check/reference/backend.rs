@@ -3,7 +3,7 @@ use super::{Lease, Model, Revision, Row};
 use detcd_proto::{Message as _, etcdserverpb::AlarmMember, leasepb, mvccpb::KeyValue};
 use std::collections::BTreeMap;
 
-/// In bytes.
+/// Sizes in bytes of the parts of a page.
 const PAGE_HEADER: usize = 16;
 const BUCKET_HEADER: usize = 16;
 const ELEMENT: usize = 16;

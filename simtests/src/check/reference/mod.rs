@@ -22,14 +22,14 @@ pub type Revision = (i64, i64);
 /// One change of one key, as a row of etcd's bucket `key`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// Only the key if it was deleted.
+    /// The pair after the change; only its key if it was deleted.
     pub pair: KeyValue,
     pub is_tombstone: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// In seconds, like `remaining_ttl`, which is 0 until it was checkpointed.
+    /// The time to live in seconds. `remaining_ttl` is in seconds too, and 0 until the lease was checkpointed.
     pub ttl: i64,
     pub remaining_ttl: i64,
 }

@@ -181,7 +181,7 @@ impl Next<'_> {
         self.changes_only("AppendEntriesAlreadyDone", &[Variable::CommitIndex])
     }
 
-    /// A vote, by the request that is handled.
+    /// Checks a vote against the request that is being handled.
     pub fn votes_for(&self, m: &Message) -> Result<(), Unmet> {
         let (before, action) = (self.before, "HandleRequestVoteRequest");
         need(m.term == before.ballot.term, action, "m.mterm = currentTerm")?;

@@ -11,7 +11,8 @@ pub struct Unmet {
     pub condition: String,
 }
 
-/// Numbers belong in brackets, which fingerprints ignore: the failures of one bug get the same one.
+/// Fails unless the condition holds. Put its numbers in brackets: fingerprints ignore those, so the failures of one bug
+/// get one fingerprint.
 pub fn need(holds: bool, action: &'static str, condition: impl fmt::Display) -> Result<(), Unmet> {
     if holds { Ok(()) } else { Err(Unmet { action, condition: condition.to_string() }) }
 }
@@ -88,7 +89,7 @@ impl Next<'_> {
         Ok(())
     }
 
-    /// Whether handling this message changes the variable so.
+    /// Checks that handling this message explains the change of the variable.
     fn explained_by(&self, m: &Message, variable: Variable) -> Result<(), Unmet> {
         let kind = MessageType::try_from(m.r#type).unwrap_or(MessageType::MsgHup);
         match (kind, variable) {
@@ -128,7 +129,7 @@ fn is_same(one: &ConfState, other: &ConfState) -> bool {
         && *auto_leave == other.auto_leave
 }
 
-/// In the specification's words.
+/// Shows the variables after the transition under the specification's names.
 impl fmt::Display for Next<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Variables { role, ballot, commit, conf_state, .. } = self.after;

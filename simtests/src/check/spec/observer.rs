@@ -1,6 +1,8 @@
-//! Follows the members of a run.
+//! Observers that compare the members' steps with the specification, or record them.
 use super::{CHECKER, Log, Server, Unmet, explain, messages::leaves, next::Next};
-use crate::{check::invariants::LOST_CHECKPOINTS, world::membership_log::Roster, world::shared::Shared};
+use crate::{
+    check::invariants::LOST_CHECKPOINTS, world::membership_log::MembershipLog, world::shared::Shared,
+};
 use detcd_core::{
     MemberId,
     raft::trace::{Point, Step},
@@ -17,19 +19,19 @@ pub struct RaftSpec {
     servers: BTreeMap<Slot, Server>,
     /// The files of members that start without their checkpoints.
     abandoned: BTreeMap<Slot, Log>,
-    roster: Roster,
+    membership_log: MembershipLog,
     is_done: bool,
 }
 
 impl RaftSpec {
-    pub fn new(roster: Roster) -> RaftSpec {
-        RaftSpec { servers: BTreeMap::new(), abandoned: BTreeMap::new(), roster, is_done: false }
+    pub fn new(membership_log: MembershipLog) -> RaftSpec {
+        RaftSpec { servers: BTreeMap::new(), abandoned: BTreeMap::new(), membership_log, is_done: false }
     }
 
     fn step(&mut self, member: Slot, step: &Step, world: &mut World) {
         let is_start = matches!(step.point, Point::Started);
         // A member that is forced into a new cluster of its own treats its whole log as committed.
-        if is_start && self.roster.alone().is_some() {
+        if is_start && self.membership_log.alone().is_some() {
             self.servers.remove(&member);
         }
         let Some(server) = self.servers.get_mut(&member) else {

@@ -75,8 +75,8 @@ impl Log {
 pub struct Durable {
     pub ballot: Ballot,
     pub log: Log,
-    /// The log that a member had written before it lost its checkpoints. Until the member writes an entry, a restart can
-    /// find the entries after its new log again.
+    /// The log that a member had written before it lost its checkpoints. Until the member writes an entry, a restart
+    /// can find the entries after its new log again.
     pub earlier: Log,
 }
 
@@ -120,7 +120,7 @@ pub struct Server {
     pub config: ConfState,
     /// Votes from others in the current term.
     pub votes_granted: BTreeSet<u64>,
-    /// Of the others, from their acknowledgements in the current term.
+    /// The match index of each other member, from its acknowledgements in the current term.
     pub match_index: BTreeMap<u64, u64>,
     pub durable: Durable,
     /// The write under way.
@@ -131,7 +131,7 @@ pub struct Server {
     pub pre_votes: BTreeSet<u64>,
     /// The log equals that of the current term's leader up to here, by the requests received in this term.
     pub matched: u64,
-    /// A leader's first entry.
+    /// The index of the first entry that the member appended as leader.
     pub first_of_term: u64,
     /// The snapshot that has replaced the log in the last step. The membership follows in the next.
     pub restored: Option<Box<SnapshotMetadata>>,
@@ -212,7 +212,7 @@ impl Server {
             }
             Point::Restored(snapshot) => self.matched = self.matched.max(snapshot.index),
             Point::Started | Point::BecameFollower | Point::Appended | Point::Committed => {}
-            // No other action may change it.
+            // No other action may change the configuration.
             Point::Configured => self.config = after.conf_state.clone(),
             Point::Made(_) | Point::Sent => {}
         }
@@ -259,7 +259,7 @@ impl Server {
         }
     }
 
-    /// The entries up to here are durable and still in the log.
+    /// The index up to which the entries are durable and still in the log.
     pub fn durable_index(&self) -> u64 {
         let same = self.log.0.iter().zip(&self.durable.log.0).rev();
         let common = self.log.last_index().min(self.durable.log.last_index());
@@ -288,7 +288,7 @@ impl Server {
     }
 }
 
-/// In the specification's words.
+/// Shows the variables under the specification's names.
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let log = self.log.0.iter().map(|entry| entry.term);

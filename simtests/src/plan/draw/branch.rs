@@ -7,7 +7,7 @@ use crate::plan::{
 };
 use detcd_runtime_sim::{Concern, Rng};
 
-/// Attempts to draw a fault before a plan stays as it is.
+/// Attempts to draw a fault, after which the plan stays as it is.
 const TRIES: u64 = 8;
 /// Thousandths of the branches that get permanent failures, if there are none yet.
 const PERMANENT_PERMILLE: u64 = 300;
@@ -95,7 +95,7 @@ impl Plan {
                 break;
             }
         }
-        // These would turn off checks of leases.
+        // New leadership transfers or frozen clocks would turn off checks of leases.
         let (transfers, stops_clocks) = (self.has_leadership_transfers(), self.stops_clocks());
         faults.retain(|fault| match fault.kind {
             FaultKind::LeadershipTransfer { .. } => transfers,

@@ -7,11 +7,11 @@ use crate::plan::{
 use detcd_core::Limits;
 use detcd_runtime_sim::{Concern, Rng};
 
-/// Several times as many as a burst has requests.
+/// The queue length that a burst needs: several times its number of requests.
 const ROOM: usize = 500;
 
-/// Only for clusters that end the run complete: lost members, membership changes and full quotas have a pace of
-/// their own.
+/// Draws a burst only for clusters that end the run complete: lost members, membership changes and full quotas have a
+/// pace of their own.
 pub fn draw(plan: &mut Plan) -> Burst {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 40);
     let settings = &mut plan.settings;
@@ -34,7 +34,7 @@ pub fn draw(plan: &mut Plan) -> Burst {
     // Most bursts need a message for each request, which fills a small window.
     let full = (settings.max_message_bytes as u64).clamp(PUT_BYTES + 10, 4_096) - PUT_BYTES;
     let value_bytes = if rng.coin() || settings.max_inflight_messages <= 16 { full } else { 10 };
-    // More would be rejected.
+    // A leader would reject more uncommitted requests.
     let most = settings.max_uncommitted_bytes / 2 / (value_bytes + PUT_BYTES);
     let requests = most.min(*rng.pick(&[16, 64, 64]));
     // A follower that lags behind a truncated log needs a snapshot, which takes its time.

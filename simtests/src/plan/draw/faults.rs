@@ -20,7 +20,7 @@ pub fn draw(rng: &mut Rng, scale: Scale) -> (Vec<Fault>, Vec<TriggeredFault>) {
         for _ in 0..rng.between(1, 10) {
             let draw = possible[*rng.pick(&chosen)];
             let at_ns = rng.below(storm_ns);
-            // From a blink to several election timeouts.
+            // A fault lasts from a nanosecond to several election timeouts.
             let lasting_ns = match rng.weighted(&[3, 4, 3]) {
                 0 => rng.between(1, election_ns / 4),
                 1 => rng.between(election_ns / 2, election_ns * 2),
@@ -64,7 +64,7 @@ pub fn lose_checkpoints(rng: &mut Rng, scale: Scale, faults: &mut Vec<Fault>) {
     if minority == 0 {
         return;
     }
-    // Late enough for the log to be truncated behind a checkpoint.
+    // The damage comes late enough for the log to be truncated behind a checkpoint.
     let during = scale.storm_ns / 2..=scale.storm_ns - 1;
     rot_and_boot(
         rng,

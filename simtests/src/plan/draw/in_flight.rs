@@ -13,7 +13,7 @@ use detcd_runtime_sim::Rng;
 /// Draws a fault for this election timeout, in nanoseconds. It is armed later.
 type Draw = fn(&mut Rng, u64) -> TriggeredFault;
 
-/// Reads of followers are listed twice to be more frequent: they need the rarest order of events.
+/// The kinds of series. Reads of followers are listed twice to be more frequent: they need the rarest order of events.
 const DRAWS: [Draw; 10] = [
     asked,
     asked,
@@ -27,7 +27,7 @@ const DRAWS: [Draw; 10] = [
     replicated,
 ];
 
-/// Each ends the lead of the member that it hits.
+/// Actions that end the leadership of the member that they hit.
 const DEPOSING: [Action; 4] = [Action::Crash, Action::PowerLoss, Action::Isolate, Action::Pause];
 
 /// Maximum number of faults in a series.
@@ -81,7 +81,7 @@ fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     if plan.settings.quota_bytes > 0 {
         return;
     }
-    // It was drawn for other settings.
+    // The burst was drawn for other settings.
     plan.burst = Burst::default();
     plan.clients = plan.clients.max(3);
     // Every new leader goes on with leases that have lost a part of their time.
@@ -107,7 +107,7 @@ fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     }
 }
 
-/// Two members more. With three, the others cannot elect a leader while a follower sleeps and its leader is cut off.
+/// Adds two members. With three, the others cannot elect a leader while a follower sleeps and its leader is cut off.
 fn add_members(plan: &mut Plan) {
     if plan.settings.members == 3 && plan.settings.spares == 0 && plan.origin == Origin::New {
         let clock = plan.clocks[0];
@@ -140,7 +140,7 @@ fn once(moment: Moment, action: Action, skip: u64, delay_ns: u64, lasting_ns: u6
     TriggeredFault { moment, action, armed_at_ns: 0, skip, delay_ns, lasting_ns, times: 1, then: None }
 }
 
-/// At the moment or soon after it.
+/// A delay that lets the action come at its moment or soon after it.
 fn soon(rng: &mut Rng) -> u64 {
     if rng.coin() { 0 } else { rng.below(300_000) }
 }

@@ -3,7 +3,7 @@ use crate::plan::Plan;
 use detcd_core::{Limits, Span};
 use detcd_runtime_sim::Rng;
 
-/// Limits that are younger than the meaning of seeds. Only profiles whose seeds may change it draw them.
+/// Limits that would change the plans of existing seeds. Only profiles without `Profile::keeps_meaning` draw them.
 const YOUNGER: [&str; 4] = ["compaction_slice", "compactions_joined", "upkeep", "checkpoint_small_bytes"];
 
 /// Draws small limits: none in some seeds, nearly all in others.

@@ -23,7 +23,7 @@ pub fn draw(rng: &mut Rng, scale: Scale, pre_vote: bool, faults: &mut Vec<Fault>
                     } else {
                         FaultKind::Misdirected { member, place }
                     };
-                    // Not before there is something to damage. Only a boot reads the log, so most members crash.
+                    // The damage waits until the log has entries. Only a boot reads the log, so most members crash.
                     let at_ns = rng.between(storm_ns / 4, storm_ns - 1);
                     faults.push(Fault { at_ns, lasting_ns: 0, kind });
                     if rng.permille(700) {
@@ -41,14 +41,14 @@ pub fn draw(rng: &mut Rng, scale: Scale, pre_vote: bool, faults: &mut Vec<Fault>
             let times = rng.between(1, 3);
             lie(rng, member, times, scale, faults);
         }
-        4 => permanent.final_fault = FinalFault::Beheads,
+        4 => permanent.final_fault = FinalFault::KillLeader,
         5 => {
-            permanent.final_fault = FinalFault::Beheads;
+            permanent.final_fault = FinalFault::KillLeader;
             leave_behind(rng, scale, faults);
         }
         // A deaf member without pre-vote would disrupt the others with elections for ever.
-        6 if !pre_vote => permanent.final_fault = FinalFault::Beheads,
-        6 => permanent.final_fault = FinalFault::Deafens,
+        6 if !pre_vote => permanent.final_fault = FinalFault::KillLeader,
+        6 => permanent.final_fault = FinalFault::DeafenLeader,
         _ => {}
     }
     faults.sort_by_key(|fault| fault.at_ns);

@@ -63,7 +63,7 @@ fn limit_space(plan: &mut Plan, rng: &mut Rng) {
     const PAGE: i64 = 4096;
     plan.large_permille = 0;
     plan.mix.lease = plan.mix.lease.min(5);
-    // An empty backend file, and what clients leave in it.
+    // Four pages for an empty backend file, and two for the clients' keys.
     let pages = 4 + 2;
     if rng.permille(750) {
         plan.settings.auto_compaction = AutoCompaction::Period { ns: rng.between(100, 400) * 1_000_000 };
@@ -114,7 +114,7 @@ fn restore(plan: &mut Plan, rng: &mut Rng) {
         (plan.settings.members, plan.settings.spares) = (3, 0);
         plan.settings.snapshot_count = *rng.pick(&[3, 10, 25]);
         plan.settings.snapshot_catchup_entries = *rng.pick(&[0, 5]);
-        // Makes catching up slow.
+        // Small messages and a narrow window make catching up slow.
         (plan.settings.max_message_bytes, plan.settings.max_inflight_messages) = (300, 2);
     }
     draw_for_machines(plan, rng);
@@ -148,7 +148,7 @@ fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
         faults::draw(&mut Rng::split(plan.seed, Concern::Faults, 5), scale);
     plan.permanent = PermanentFailures::default();
     if rng.permille(300) && plan.settings.members >= 3 {
-        plan.permanent.final_fault = FinalFault::Beheads;
+        plan.permanent.final_fault = FinalFault::KillLeader;
     }
     plan.lock_clients.clear();
 }

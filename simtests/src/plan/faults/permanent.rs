@@ -5,14 +5,27 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The last fault of the storm. It hits the leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FinalFault {
     #[default]
     None,
     /// The leader fails permanently.
-    Beheads,
+    #[serde(rename = "Beheads")]
+    KillLeader,
     /// The leader hears nothing any more, and is still heard.
-    Deafens,
+    #[serde(rename = "Deafens")]
+    DeafenLeader,
+}
+
+/// Shows the names of saved plans: guided search hashes this text, so its choices depend on it.
+impl fmt::Debug for FinalFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            FinalFault::None => "None",
+            FinalFault::KillLeader => "Beheads",
+            FinalFault::DeafenLeader => "Deafens",
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +79,8 @@ impl fmt::Display for PermanentFailures {
         match self.final_fault {
             FinalFault::None if between.is_empty() => f.write_str("none"),
             FinalFault::None => Ok(()),
-            FinalFault::Beheads => write!(f, "{between}the last leader dies"),
-            FinalFault::Deafens => write!(f, "{between}the last leader hears nothing any more"),
+            FinalFault::KillLeader => write!(f, "{between}the last leader dies"),
+            FinalFault::DeafenLeader => write!(f, "{between}the last leader hears nothing any more"),
         }
     }
 }

@@ -103,7 +103,7 @@ pub enum Action {
     HoldDisks,
     /// No other disk finishes anything: a leader stays in touch with a quorum, and cannot commit.
     HoldOtherDisks,
-    /// For a first step that only waits for its moment.
+    /// No action, for a first step that only waits for its moment.
     Nothing,
 }
 
@@ -116,12 +116,12 @@ pub struct TriggeredFault {
     pub armed_at_ns: u64,
     /// Moments to let pass before the action.
     pub skip: u64,
-    /// From the moment to the action. 0 prevents what was about to happen.
+    /// The time from the moment to the action. 0 prevents what was about to happen.
     pub delay_ns: u64,
     pub lasting_ns: u64,
     /// How often the action is repeated, with `skip` moments in between.
     pub times: u64,
-    /// Follows each action.
+    /// The step that follows each action.
     #[serde(default)]
     pub then: Option<SecondStep>,
 }

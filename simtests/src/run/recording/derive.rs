@@ -79,7 +79,7 @@ pub fn flights(events: &[Recorded]) -> Vec<Flight> {
     flights
 }
 
-/// Longer than a message is in flight, except with extreme delays.
+/// A time longer than any message is in flight, except with extreme delays.
 const LONG_NS: u64 = 25_000_000;
 
 pub fn leads(kind: i32) -> bool {
@@ -278,7 +278,7 @@ pub fn faults(events: &[Recorded]) -> Vec<Fault> {
             let mut members: Vec<Slot> = mentioned(&text).collect();
             members.sort_unstable();
             members.dedup();
-            // The newest: a first step that does nothing leaves its own behind.
+            // The newest one is meant: a first step that does nothing leaves its fault pending.
             let begun = pending.iter().rposition(|&(member, _)| members == [member] && line.ends_with(" us"));
             if let Some(i) = begun {
                 let fault = &mut faults[pending.remove(i).1];

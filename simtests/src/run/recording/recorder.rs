@@ -4,12 +4,12 @@ use super::{
     WatchStream, Watcher, derive, points::points,
 };
 use crate::{
-    check::checkers::{self, Seen},
+    check::checkers::{self, RunHistory},
     check::spec::StepRecorder,
     run::actors::FIRST_WATCHER,
     world::client::{
         Short, ShortOutcome,
-        watcher::{Stream, Watched},
+        watcher::{Stream, WatchHistory},
     },
     world::shared::Shared,
     world::wal::{FOLDER, Record, is_log, records},
@@ -27,10 +27,10 @@ pub struct RunRecorder {
     lives: Lives,
 }
 
-/// The recorded lives of all members, in the order of their starts.
+/// The recording of each life of each member, in the order of their starts.
 type Lives = Shared<Vec<(Slot, MemorySink)>>;
 
-/// The size of a part of a life that can be replayed alone.
+/// The size of a part of a recording that can be replayed alone.
 const GROUP_BYTES: usize = 256 << 10;
 
 impl RunRecorder {
@@ -54,18 +54,18 @@ impl RunRecorder {
         RunRecorder { plan, raft_statuses, raft_steps, lives }
     }
 
-    /// Returns everything but the verdict. `times`: see [`crate::world::client::Recorder::times`].
+    /// Returns everything but the verdict. `times`: see [`crate::world::client::HistoryRecorder::times`].
     pub fn finish(
         self,
         seed: u64,
         world: &mut World,
-        seen: Seen,
+        seen: RunHistory,
         times: &[u64],
-        watched: &[Watched],
+        histories: &[WatchHistory],
     ) -> Recording {
         let events = world.take_events().unwrap_or_default();
         let raft_statuses = std::mem::take(&mut *self.raft_statuses.lock());
-        let watchers = (FIRST_WATCHER..).zip(watched).map(|(number, watched)| watcher(number, watched));
+        let watchers = (FIRST_WATCHER..).zip(histories).map(|(number, history)| watcher(number, history));
         Recording {
             format: FORMAT,
             title: format!("etcdsim seed {seed:#x}"),
@@ -143,7 +143,7 @@ fn labelled(line: &str) -> Line {
     Line { label: label.into(), text: text.trim_start().into() }
 }
 
-fn calls(seen: Seen, times: &[u64], events: &[Recorded]) -> Vec<Call> {
+fn calls(seen: RunHistory, times: &[u64], events: &[Recorded]) -> Vec<Call> {
     let history = seen.history;
     let asked = derive::asked(events);
     let evidence = checkers::impossible(seen);
@@ -178,17 +178,17 @@ fn calls(seen: Seen, times: &[u64], events: &[Recorded]) -> Vec<Call> {
     history.ops().iter().enumerate().map(call).collect()
 }
 
-fn watcher(number: usize, watched: &Watched) -> Watcher {
-    let wish = watched.wish();
+fn watcher(number: usize, history: &WatchHistory) -> Watcher {
+    let options = history.options();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Watcher {
         number,
-        key: text(&wish.key),
-        range_end: text(&wish.range_end),
-        prev_kv: wish.prev_kv,
-        no_puts: wish.no_puts,
-        no_deletes: wish.no_deletes,
-        streams: watched.take_streams().into_iter().map(stream).collect(),
+        key: text(&options.key),
+        range_end: text(&options.range_end),
+        prev_kv: options.prev_kv,
+        no_puts: options.no_puts,
+        no_deletes: options.no_deletes,
+        streams: history.take_streams().into_iter().map(stream).collect(),
     }
 }
 

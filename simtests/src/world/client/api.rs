@@ -38,8 +38,8 @@ pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
     response.map_or_else(|error| Outcome::from_error(&error.to_string()), Outcome::Ok)
 }
 
-/// Takes members at their word: a write that was refused has no effect, or a check fails. With an etcd of unknown make, some
-/// of these errors leave that open.
+/// Counts every refusal as a definite failure, since detcd promises that a refused write has no effect. With another
+/// etcd, some of these errors leave the outcome open.
 pub fn with_promise(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Unknown(text) if ClientError::REFUSALS.iter().any(|error| error.message() == text) => {

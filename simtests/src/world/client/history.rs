@@ -5,7 +5,7 @@ use detcd_runtime_sim::WorldHandle;
 
 /// The history of all clients. Its clock counts events, so no two have the same time.
 #[derive(Clone, Default)]
-pub struct Recorder {
+pub struct HistoryRecorder {
     recorded: Shared<Recorded>,
     /// Set if simulated times are recorded too.
     handle: Option<WorldHandle>,
@@ -20,10 +20,10 @@ struct Recorded {
     times: Vec<u64>,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     /// Also records simulated times, for reports.
-    pub fn timed(handle: WorldHandle) -> Recorder {
-        Recorder { handle: Some(handle), ..Recorder::default() }
+    pub fn timed(handle: WorldHandle) -> HistoryRecorder {
+        HistoryRecorder { handle: Some(handle), ..HistoryRecorder::default() }
     }
 
     /// The simulated time for each value of the history's clock, from 1; empty if they were not recorded.

@@ -19,7 +19,7 @@ use std::{future::poll_fn, pin::pin, task::Poll};
 /// The prefix of the clients' keys.
 pub const PREFIX: &[u8] = b"turn/";
 const PREFIX_END: &[u8] = b"turn0";
-/// The same for the services.
+/// The name of the lock or election at a service, which derives the same prefix from it.
 pub(super) const NAME: &[u8] = b"turn";
 /// A key that only the holder of the lock writes to.
 pub const GUARDED: &[u8] = b"guarded";
@@ -33,7 +33,7 @@ pub struct LockClient {
     writes: u64,
 }
 
-struct Place {
+struct LockKey {
     lease: i64,
     key: Vec<u8>,
     created: i64,
@@ -47,18 +47,18 @@ impl LockClient {
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
         while !stopped() {
             self.client.switch_member();
-            let place = if self.uses_services {
+            let lock_key = if self.uses_services {
                 self.ask_for_turn().await
             } else {
                 match self.queue().await {
-                    Some(place) if self.wait(&place, &stopped).await => Some(place),
+                    Some(lock_key) if self.wait(&lock_key, &stopped).await => Some(lock_key),
                     _ => None,
                 }
             };
-            if let Some(place) = place {
+            if let Some(lock_key) = lock_key {
                 self.client.count("client: turn taken");
-                self.hold(&place).await;
-                self.leave(&place).await;
+                self.hold(&lock_key).await;
+                self.leave(&lock_key).await;
             }
             self.client.pause(20_000_000).await;
         }
@@ -89,12 +89,12 @@ impl LockClient {
 
     /// Records a request that a service may make on behalf of this client.
     fn expect(&self, request: Request) {
-        let fate = Outcome::Unknown("a service was asked for it".into());
-        self.client.recorder.witness(self.client.number, request, fate);
+        let outcome = Outcome::Unknown("a service was asked for it".into());
+        self.client.recorder.witness(self.client.number, request, outcome);
     }
 
     /// Asks a service for a turn. Another task may renew the lease meanwhile.
-    async fn ask_for_turn(&mut self) -> Option<Place> {
+    async fn ask_for_turn(&mut self) -> Option<LockKey> {
         let lease = self.lease().await?;
         let sign = if lease < 0 { "-" } else { "" };
         let key = [PREFIX, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
@@ -115,7 +115,7 @@ impl LockClient {
         // The service deletes the key if the client gives up.
         self.expect(Request::Delete(DeleteRequest { key: key.clone(), ..DeleteRequest::default() }));
         let renewals = if self.client.rng.coin() { self.client.rng.between(2, 10) } else { 0 };
-        let mut racer = self.client.another();
+        let mut racer = self.client.fork();
         let handle = self.client.cluster.handle().clone();
         handle.clone().spawn(async move {
             for _ in 0..renewals {
@@ -125,8 +125,10 @@ impl LockClient {
         });
         let timeout_ns = self.client.rng.between(300_000_000, 4_000_000_000);
         let granted = match self.contest {
-            Contest::Lock => self.ask_service(timeout_ns, move |node| locked(node, lease)).await,
-            Contest::Election => self.ask_service(timeout_ns, move |node| elected(node, lease, value)).await,
+            Contest::Lock => self.ask_service(timeout_ns, move |node| call_lock(node, lease)).await,
+            Contest::Election => {
+                self.ask_service(timeout_ns, move |node| call_campaign(node, lease, value)).await
+            }
         };
         let Some(Ok(granted)) = granted else {
             self.client.count("client: no turn from a service");
@@ -135,7 +137,7 @@ impl LockClient {
         self.client.report(ClientEvent::TurnGranted(&granted));
         let Some(Response::Range(range)) = self.ask(Request::get(key.clone())).await else { return None };
         let created = range.kvs.first()?.create_revision;
-        Some(Place { lease, key, created })
+        Some(LockKey { lease, key, created })
     }
 
     /// Calls a service, which is cancelled when the client gives up.
@@ -165,7 +167,7 @@ impl LockClient {
     }
 
     /// Puts the client's key once, and learns its create revision.
-    async fn queue(&mut self) -> Option<Place> {
+    async fn queue(&mut self) -> Option<LockKey> {
         let lease = self.lease().await?;
         let key = [PREFIX, format!("{}-{}", self.client.number, self.turns).as_bytes()].concat();
         let value = format!("candidate-{}-{}", self.client.number, self.turns).into_bytes();
@@ -186,42 +188,45 @@ impl LockClient {
                 Some(Response::Range(range)) => range.kvs.first()?.create_revision,
                 _ => txn.revision,
             };
-            return Some(Place { lease, key, created });
+            return Some(LockKey { lease, key, created });
         }
         None
     }
 
     /// Waits until no older key is left. False if the own key is gone.
-    async fn wait(&mut self, place: &Place, stopped: &impl Fn() -> bool) -> bool {
-        let everybody =
+    async fn wait(&mut self, lock_key: &LockKey, stopped: &impl Fn() -> bool) -> bool {
+        let all_keys =
             RangeRequest { key: PREFIX.to_vec(), range_end: PREFIX_END.to_vec(), ..RangeRequest::default() };
         while !stopped() {
-            if let Some(Response::Range(range)) = self.ask(Request::Range(everybody.clone())).await {
+            if let Some(Response::Range(range)) = self.ask(Request::Range(all_keys.clone())).await {
                 match first(&range) {
-                    _ if range.kvs.iter().all(|kv| kv.create_revision != place.created) => return false,
-                    Some(first) if first == place.created => return true,
+                    _ if range.kvs.iter().all(|kv| kv.create_revision != lock_key.created) => return false,
+                    Some(first) if first == lock_key.created => return true,
                     _ => {}
                 }
             }
-            drop(self.client.keep_alive(place.lease).await);
+            drop(self.client.keep_alive(lock_key.lease).await);
             self.client.pause(100_000_000).await;
         }
         false
     }
 
     /// Writes as if the turn lasted for ever, and may forget to renew the lease.
-    async fn hold(&mut self, place: &Place) {
+    async fn hold(&mut self, lock_key: &LockKey) {
         let renews = self.client.rng.permille(700);
         for _ in 0..self.client.rng.between(1, 12) {
             self.writes += 1;
-            let value = format!("{}-{}-{}", place.created, self.client.number, self.writes).into_bytes();
+            let value = format!("{}-{}-{}", lock_key.created, self.client.number, self.writes).into_bytes();
             let put = match self.contest {
                 Contest::Lock => PutRequest { key: GUARDED.to_vec(), value, ..PutRequest::default() },
-                Contest::Election => {
-                    PutRequest { key: place.key.clone(), value, lease: place.lease, ..PutRequest::default() }
-                }
+                Contest::Election => PutRequest {
+                    key: lock_key.key.clone(),
+                    value,
+                    lease: lock_key.lease,
+                    ..PutRequest::default()
+                },
             };
-            match self.write(place, put).await {
+            match self.write(lock_key, put).await {
                 Some(false) => {
                     self.client.count("client: turn was over");
                     return;
@@ -230,7 +235,7 @@ impl LockClient {
                 None => {}
             }
             if renews {
-                drop(self.client.keep_alive(place.lease).await);
+                drop(self.client.keep_alive(lock_key.lease).await);
             }
             self.client.pause(300_000_000).await;
         }
@@ -238,10 +243,10 @@ impl LockClient {
 
     /// Writes if the turn is not over, and returns whether that was so. The winner of a service's election may proclaim
     /// instead.
-    async fn write(&mut self, place: &Place, put: PutRequest) -> Option<bool> {
+    async fn write(&mut self, lock_key: &LockKey, put: PutRequest) -> Option<bool> {
         let value = put.value.clone();
         let request = Request::Txn(TxnRequest {
-            compares: vec![Compare::created(place.key.as_slice(), place.created)],
+            compares: vec![Compare::created(lock_key.key.as_slice(), lock_key.created)],
             success: vec![Request::Put(put)],
             failure: Vec::new(),
         });
@@ -251,7 +256,7 @@ impl LockClient {
             return Some(txn.succeeded);
         }
         self.expect(request);
-        let (key, rev, lease) = (place.key.clone().into(), place.created, place.lease);
+        let (key, rev, lease) = (lock_key.key.clone().into(), lock_key.created, lock_key.lease);
         let leader = Some(election::LeaderKey { name: NAME.into(), key, rev, lease });
         let request = election::ProclaimRequest { leader, value: value.into() };
         let call = move |node: Node<Sim>| async move { node.proclaim(request).await };
@@ -263,30 +268,30 @@ impl LockClient {
     }
 
     /// Releases the turn, or lets the lease expire.
-    async fn leave(&mut self, place: &Place) {
-        let delete = Request::Delete(DeleteRequest { key: place.key.clone(), ..DeleteRequest::default() });
+    async fn leave(&mut self, lock_key: &LockKey) {
+        let delete = Request::Delete(DeleteRequest { key: lock_key.key.clone(), ..DeleteRequest::default() });
         let request = match self.client.rng.weighted(&[4, 3, 3]) {
             0 if self.uses_services => {
                 self.expect(delete);
-                let (key, rev, contest) = (place.key.clone(), place.created, self.contest);
-                drop(self.ask_service(1_000_000_000, move |node| gave_back(node, contest, key, rev)).await);
+                let (key, rev, contest) = (lock_key.key.clone(), lock_key.created, self.contest);
+                drop(self.ask_service(1_000_000_000, move |node| release(node, contest, key, rev)).await);
                 return;
             }
             0 => delete,
-            1 => Request::LeaseRevoke { id: place.lease },
+            1 => Request::LeaseRevoke { id: lock_key.lease },
             _ => return,
         };
         self.ask(request).await;
     }
 }
 
-async fn locked(node: Node<Sim>, lease: i64) -> Result<Granted, ClientError> {
+async fn call_lock(node: Node<Sim>, lease: i64) -> Result<Granted, ClientError> {
     let answer = node.lock(lock::LockRequest { name: NAME.into(), lease }).await?;
     let revision = answer.header.map_or(0, |header| header.revision);
     Ok(Granted { key: answer.key.to_vec(), from: revision, to: revision })
 }
 
-async fn elected(node: Node<Sim>, lease: i64, value: Vec<u8>) -> Result<Granted, ClientError> {
+async fn call_campaign(node: Node<Sim>, lease: i64, value: Vec<u8>) -> Result<Granted, ClientError> {
     let request = election::CampaignRequest { name: NAME.into(), lease, value: value.into() };
     let answer = node.campaign(request).await?;
     // The response's header has the revision of the campaign's beginning.
@@ -294,7 +299,7 @@ async fn elected(node: Node<Sim>, lease: i64, value: Vec<u8>) -> Result<Granted,
     Ok(Granted { key: leader.key.to_vec(), from: leader.rev, to: node.latest().view.keyspace.revision() })
 }
 
-async fn gave_back(node: Node<Sim>, contest: Contest, key: Vec<u8>, rev: i64) -> Result<(), ClientError> {
+async fn release(node: Node<Sim>, contest: Contest, key: Vec<u8>, rev: i64) -> Result<(), ClientError> {
     let key = key.into();
     match contest {
         Contest::Lock => node.unlock(lock::UnlockRequest { key }).await.map(drop),

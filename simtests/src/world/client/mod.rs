@@ -9,7 +9,7 @@ pub mod status_poller;
 mod texts;
 pub mod watcher;
 
-pub use history::Recorder;
+pub use history::HistoryRecorder;
 pub(crate) use texts::{Short, ShortOutcome};
 
 use self::events::{Answer, Call, ClientEvent, ClientObservers};
@@ -38,7 +38,7 @@ pub enum Ended {
 pub struct Client {
     pub number: u32,
     pub cluster: Cluster,
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
     pub observers: ClientObservers,
     pub client_settings: ClientSettings,
     pub rng: Rng,
@@ -72,12 +72,12 @@ impl Client {
                 Step::Ask(request) => self.perform(request).await,
                 Step::KeepAlive(lease) => self.keep_alive(lease).await,
                 Step::Race { request, lease } => {
-                    let mut racer = self.another();
+                    let mut racer = self.fork();
                     self.cluster.handle().spawn(async move { drop(racer.keep_alive(lease).await) });
                     self.perform(request).await
                 }
                 Step::AtExpiry { lease, after_ns, transfer_leadership } => {
-                    let racer = self.another();
+                    let racer = self.fork();
                     self.cluster.handle().spawn(racer.use_at_expiry(lease, after_ns, transfer_leadership));
                     continue;
                 }
@@ -106,7 +106,7 @@ impl Client {
     }
 
     /// The same client in a second task, with a generator of its own.
-    pub(crate) fn another(&mut self) -> Client {
+    pub(crate) fn fork(&mut self) -> Client {
         Client {
             number: self.number,
             cluster: self.cluster.clone(),
@@ -159,7 +159,7 @@ impl Client {
     }
 
     /// Repeats a request until it succeeds. False if the deadline passes or the member fails permanently.
-    pub async fn insist(&mut self, request: Request, deadline: u64) -> bool {
+    pub async fn retry_until(&mut self, request: Request, deadline: u64) -> bool {
         let handle = self.cluster.handle().clone();
         let member = self.member;
         let goes_on =

@@ -5,7 +5,7 @@ use std::{
     fmt::{self, Write},
 };
 
-/// Most lines fit into the first allocation.
+/// Formats a line with one allocation, unless it is long.
 pub(super) fn line(line: fmt::Arguments<'_>) -> String {
     let mut text = String::with_capacity(64);
     text.write_fmt(line).expect("a String takes everything");

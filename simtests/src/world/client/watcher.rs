@@ -1,11 +1,11 @@
 //! A watching client. When its stream breaks, it goes on at another member from the next revision.
 mod history;
-mod lane;
+mod stream_watch;
 
 pub use crate::plan::watch::WatchOptions;
-pub use history::{Stream, Watched};
+pub use history::{Stream, WatchHistory};
 
-use self::lane::{Lane, Taken};
+use self::stream_watch::{Disposition, StreamWatch};
 use super::{
     events::{ClientEvent, ClientObservers},
     texts,
@@ -22,7 +22,7 @@ use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot};
 use std::{collections::VecDeque, fmt, sync::Arc};
 
 /// The client's end of a stream: replies in the order in which they were sent.
-type Line = Shared<VecDeque<WatchResponse>>;
+type Arrived = Shared<VecDeque<WatchResponse>>;
 
 const REST_PIECE_NS: u64 = 50_000_000;
 
@@ -33,12 +33,12 @@ pub struct Watcher {
     pub cluster: Cluster,
     pub observers: ClientObservers,
     pub rng: Rng,
-    pub watched: Vec<Watched>,
+    pub histories: Vec<WatchHistory>,
 }
 
 impl Watcher {
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
-        let after = self.watched.iter().map(|watched| watched.wish().after_ns).max().unwrap_or(0);
+        let after = self.histories.iter().map(|history| history.options().after_ns).max().unwrap_or(0);
         self.cluster.handle().nap(after).await;
         // Set once a member had no room for the requests of a stream: later streams begin slowly.
         let crowded = Flag::default();
@@ -59,23 +59,24 @@ impl Watcher {
         let Ok((requests, mut replies)) = node.watch(false) else { return };
         let keyspace = node.latest().view.keyspace.clone();
         drop(node);
-        let line = Line::default();
+        let line = Arrived::default();
         let (ended, mut end) = oneshot();
         let mut creates = Vec::new();
-        let mut lanes: Vec<Lane> = (1..).map(Lane::new).take(self.watched.len()).collect();
-        for (id, watched) in (1..).zip(&self.watched) {
+        let mut on_stream: Vec<StreamWatch> =
+            (1..).map(StreamWatch::new).take(self.histories.len()).collect();
+        for (id, history) in (1..).zip(&self.histories) {
             let start =
-                watched.opened(handle.now(), member, keyspace.revision(), keyspace.compact_revision());
+                history.opened(handle.now(), member, keyspace.revision(), keyspace.compact_revision());
             self.note(format_args!("watch m{} from {start}", member + 1));
-            creates.push(watched.wish().create(id, start));
+            creates.push(history.options().create(id, start));
         }
         let asks_progress = self.rng.permille(300);
         let (sent, cluster, observers) = (line.clone(), self.cluster.clone(), self.observers.clone());
-        let way = Latency::new(50, 300, 10, 10_000);
+        let link = Latency::new(50, 300, 10, 10_000);
         let mut rng = Rng::split(self.rng.u64(), detcd_runtime_sim::Concern::Links, 1);
-        // Requests have a task of their own, since sending may block until replies are read. If a member has no room for
-        // one, that ends the stream, as in gRPC.
-        let asking = handle.clone();
+        // Requests have a task of their own, since sending may block until replies are read. If a member has no room
+        // for one, that ends the stream, as in gRPC.
+        let sender_handle = handle.clone();
         let rejected = Flag::default();
         let (is_rejected, rejects_later) = (rejected.reader(), rejected.clone());
         let begins_slowly = crowded.is_set();
@@ -89,11 +90,11 @@ impl Watcher {
             for create in creates {
                 sent = sent.and(requests.send(create).await);
                 if begins_slowly {
-                    asking.nap(100_000).await;
+                    sender_handle.nap(100_000).await;
                 }
             }
             while sent.is_ok() && asks_progress {
-                asking.nap(rest).await;
+                sender_handle.nap(rest).await;
                 rest = pause;
                 sent = requests.send(progress()).await;
             }
@@ -101,15 +102,15 @@ impl Watcher {
                 rejected.set(true);
             }
         });
-        let (watcher, watches) = (self.number, self.watched.len());
-        let reading = self.watched.first().map_or(Reading::AtOnce, |watched| watched.wish().reading);
+        let (watcher, watches) = (self.number, self.histories.len());
+        let reading = self.histories.first().map_or(Reading::AtOnce, |history| history.options().reading);
         let started = handle.spawn_on(member, "watch", async move {
             let _kept_requests = kept_requests;
             let (mut last_arrival, mut taken) = (0, 0);
             while let Ok(reply) = replies.next().await {
                 taken += 1;
                 let mut rest = reading.pause_ns(taken);
-                // In short naps: slow readers speed up once everything has healed.
+                // The pause is taken in pieces, because slow readers speed up once everything has healed.
                 while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
                     let piece = rest.min(REST_PIECE_NS);
                     cluster.handle().nap(piece).await;
@@ -122,7 +123,7 @@ impl Watcher {
                 observers.report(ClientEvent::StreamRead { watcher, watches, waiting }, &cluster);
                 let line = sent.clone();
                 cluster.handle().enter(|world| {
-                    let arrival = (world.now() + way.draw(&mut rng)).max(last_arrival + 1);
+                    let arrival = (world.now() + link.draw(&mut rng)).max(last_arrival + 1);
                     last_arrival = arrival;
                     world.after(arrival - world.now(), move |_| {
                         line.lock().push_back(reply);
@@ -134,9 +135,9 @@ impl Watcher {
         if !started {
             return;
         }
-        let patience = self.rng.between(20_000_000, 3_000_000_000);
-        let give_up_at = handle.now() + patience;
-        let recreates = self.watched.iter().any(|watched| watched.wish().recreates);
+        let stay_ns = self.rng.between(20_000_000, 3_000_000_000);
+        let give_up_at = handle.now() + stay_ns;
+        let recreates = self.histories.iter().any(|history| history.options().recreates);
         let mut cancel_at = handle.now();
         let ask = |request: WatchRequest| {
             let Some(requests) = later_requests.upgrade() else { return };
@@ -153,30 +154,30 @@ impl Watcher {
                 let reply = line.lock().pop_front();
                 let Some(reply) = reply else { break };
                 self.note(format_args!("< {}", ShortReply(&reply)));
-                for (at, (lane, watched)) in lanes.iter_mut().zip(&self.watched).enumerate() {
+                for (at, (watch, history)) in on_stream.iter_mut().zip(&self.histories).enumerate() {
                     let watcher = self.number + at;
-                    match lane.take(&reply) {
-                        Taken::ForOthers => continue,
-                        Taken::Heard => {}
-                        Taken::Cancelled => {
+                    match watch.take(&reply) {
+                        Disposition::ForOthers => continue,
+                        Disposition::Heard => {}
+                        Disposition::Cancelled => {
                             let Some(update) = self.cluster.update(member) else { return };
                             let keyspace = &update.view.keyspace;
                             let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
-                            let start = watched.opened(handle.now(), member, revision, compacted);
-                            lane.create_again(&mut self.rng, 100);
-                            self.note(format_args!("watch {} again from {start}", lane.id));
-                            ask(watched.wish().create(lane.id, start));
+                            let start = history.opened(handle.now(), member, revision, compacted);
+                            watch.create_again(&mut self.rng, 100);
+                            self.note(format_args!("watch {} again from {start}", watch.id));
+                            ask(history.options().create(watch.id, start));
                             handle.enter(|world| world.count("seen: a watch begins again on its stream"));
                             continue;
                         }
-                        Taken::Wrong => {
+                        Disposition::Wrong => {
                             let why = "a reply for a watch that does not exist";
                             return self.report(ClientEvent::WatchBroken { watcher, why });
                         }
                     }
-                    watched.arrived(handle.now(), &reply);
+                    history.arrived(handle.now(), &reply);
                     self.report(ClientEvent::WatchReply(&reply));
-                    match watched.hear(&reply) {
+                    match history.hear(&reply) {
                         Ok(true) => {}
                         // A cancelled watcher needs a new stream.
                         Ok(false) => return,
@@ -185,11 +186,11 @@ impl Watcher {
                 }
             }
             if recreates && handle.now() >= cancel_at && !handle.enter(|world| world.is_calm) {
-                let at = self.rng.index(lanes.len());
-                if lanes[at].is_watching() && self.watched[at].wish().recreates {
-                    lanes[at].cancel();
-                    self.note(format_args!("cancel watch {}", lanes[at].id));
-                    ask(cancel(lanes[at].id));
+                let at = self.rng.index(on_stream.len());
+                if on_stream[at].is_watching() && self.histories[at].options().recreates {
+                    on_stream[at].cancel();
+                    self.note(format_args!("cancel watch {}", on_stream[at].id));
+                    ask(cancel(on_stream[at].id));
                 }
                 cancel_at = handle.now() + self.rng.between(5_000_000, 500_000_000);
             }

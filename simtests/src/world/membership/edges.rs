@@ -2,7 +2,7 @@
 use super::{Operator, pick};
 use crate::{
     world::client::{Client, events::ClientEvent},
-    world::membership_log::{Acknowledged, Listed},
+    world::membership_log::{Acknowledged, ListedMember},
     world::shared::Shared,
 };
 use detcd_core::{ClientError, MemberId};
@@ -41,12 +41,12 @@ impl Command {
 /// How long a follower may lag in applying a change. Until then it answers by the old state.
 const BEHIND_NS: u64 = 20_000_000;
 
-/// Requests beyond the learner limit. Most fail because another change is in flight; one may reach a follower that
-/// lags.
-const HASTE: u64 = 30;
+/// The number of additions beyond the learner limit. Most fail because another change is in flight; one may reach a
+/// follower that lags.
+const SURPLUS_LEARNERS: u64 = 30;
 
 /// How often the operator checks whether the last member has recovered.
-const LOOKS: u64 = 400;
+const RECOVERY_POLLS: u64 = 400;
 
 impl Operator {
     /// Sends all commands within `spread_ns` to random members, and returns those that succeeded.
@@ -55,7 +55,7 @@ impl Operator {
         let (answers, sent) = (Shared::<Vec<Option<Acknowledged>>>::default(), commands.len());
         for command in commands {
             self.switch_member();
-            let mut sender: Client = self.client.another();
+            let mut sender: Client = self.client.fork();
             let answers = answers.clone();
             let (handle, delay_ns) = (cluster.handle().clone(), self.client.rng.below(spread_ns));
             cluster.handle().spawn(async move {
@@ -81,7 +81,7 @@ impl Operator {
     pub(super) async fn add_too_many(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
         let most = self.cluster().settings().learners_max as u64;
         let url = |number: u64| format!("http://x{}-{number}:2380", choice % 1_000);
-        let urls: Vec<String> = (0..most + HASTE).map(url).collect();
+        let urls: Vec<String> = (0..most + SURPLUS_LEARNERS).map(url).collect();
         let adds = urls.iter().map(|url| Command::Add { url: url.clone(), is_learner: true }).collect();
         let added = self.send_all(adds, 3 * BEHIND_NS).await;
         let promotions = added.iter().filter_map(|done| match done {
@@ -113,7 +113,7 @@ impl Operator {
         if !voters.iter().all(|member| self.cluster().is_settled(member)) {
             return None;
         }
-        let removals = voters.iter().map(|Listed { id, .. }| Command::Remove(*id)).collect();
+        let removals = voters.iter().map(|ListedMember { id, .. }| Command::Remove(*id)).collect();
         self.send_all(removals, BEHIND_NS).await;
         Some(())
     }
@@ -121,7 +121,7 @@ impl Operator {
     pub(super) async fn lose_others(&mut self) -> Option<()> {
         let cluster = self.cluster();
         let survivor = cluster.lose_all_but_one()?;
-        for _ in 0..LOOKS {
+        for _ in 0..RECOVERY_POLLS {
             if cluster.has_gone_on(survivor) {
                 return Some(());
             }

@@ -1,13 +1,13 @@
-//! Membership changes during the storm: the planned steps, and the operator who carries them out.
+//! The operator, who carries out the membership changes of a plan during the storm.
 mod edges;
 
 use super::{
     client::{Client, events::ClientEvent},
     cluster::Cluster,
     flag::Flag,
-    membership_log::{Acknowledged, Listed},
+    membership_log::{Acknowledged, ListedMember},
 };
-use crate::plan::membership::{MembershipChange, Step};
+use crate::plan::membership::{MembershipChange, PlannedChange};
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
@@ -24,7 +24,7 @@ pub struct Operator {
 const TRIES: u64 = 12;
 
 impl Operator {
-    pub async fn work(mut self, steps: Vec<Step>, stopped: impl Fn() -> bool) {
+    pub async fn work(mut self, steps: Vec<PlannedChange>, stopped: impl Fn() -> bool) {
         for step in steps {
             self.nap_until(step.at_ns).await;
             if stopped() {
@@ -49,7 +49,7 @@ impl Operator {
     }
 
     /// None if the change failed or its outcome is unknown.
-    async fn carry_out(&mut self, step: Step, stopped: &impl Fn() -> bool) -> Option<()> {
+    async fn carry_out(&mut self, step: PlannedChange, stopped: &impl Fn() -> bool) -> Option<()> {
         let cluster = self.cluster();
         let choice = step.choice;
         match step.membership_change {
@@ -196,7 +196,7 @@ impl Operator {
         None
     }
 
-    async fn remove(&mut self, victim: Listed, stopped: &impl Fn() -> bool) -> Option<()> {
+    async fn remove(&mut self, victim: ListedMember, stopped: &impl Fn() -> bool) -> Option<()> {
         for _ in 0..TRIES {
             self.switch_member();
             let request = pb::MemberRemoveRequest { id: victim.id.0 };
@@ -245,14 +245,14 @@ impl Operator {
         self.client.cluster.handle().nap(nap).await;
     }
 
-    fn listed(&self, which: impl Fn(&Listed) -> bool) -> Vec<Listed> {
-        self.client.cluster.roster().newest().iter().filter(|member| which(member)).cloned().collect()
+    fn listed(&self, which: impl Fn(&ListedMember) -> bool) -> Vec<ListedMember> {
+        self.client.cluster.membership_log().newest().iter().filter(|member| which(member)).cloned().collect()
     }
 
     /// Picks a member to remove, if a majority of the remaining voters has been started.
-    fn victim(&self, leader: bool, choice: u64) -> Option<Listed> {
+    fn victim(&self, leader: bool, choice: u64) -> Option<ListedMember> {
         let cluster = &self.client.cluster;
-        let leaders: Vec<Listed> = self.listed(|member| Some(member.id) == cluster.leader());
+        let leaders: Vec<ListedMember> = self.listed(|member| Some(member.id) == cluster.leader());
         let victim = match leader {
             true => pick(&leaders, choice)?,
             false => pick(&self.listed(|_| true), choice)?,
@@ -290,14 +290,14 @@ fn counted(membership_change: MembershipChange) -> &'static str {
     }
 }
 
-/// Whether a membership change can be committed by the deadline. It changes nothing.
+/// Whether a membership change can be committed by the deadline. It sets a member's URLs to what they are.
 pub async fn can_still_change(client: Client, deadline: u64) -> bool {
     let mut operator = Operator { client, unsure: Flag::default() };
     let handle = operator.cluster().handle().clone();
     loop {
         let first = pick(&operator.listed(|_| true), 0);
         let over = || handle.now() >= deadline || handle.enter(|world| !world.violations().is_empty());
-        let Some(Listed { id, peer_urls, .. }) = first else { return false };
+        let Some(ListedMember { id, peer_urls, .. }) = first else { return false };
         if operator.update(id, peer_urls, &over).await.is_some() {
             return true;
         }
@@ -309,7 +309,7 @@ pub async fn can_still_change(client: Client, deadline: u64) -> bool {
 
 /// After the storm, starts every member of the cluster. Without a leader it also starts removed members: a member that
 /// has not applied the removal may need their votes.
-pub async fn steward(cluster: Cluster, stopped: impl Fn() -> bool) {
+pub async fn keep_members_running(cluster: Cluster, stopped: impl Fn() -> bool) {
     let patience = 4 * cluster.settings().election.as_nanos();
     let mut led_at = cluster.handle().now();
     while !stopped() {
@@ -320,7 +320,7 @@ pub async fn steward(cluster: Cluster, stopped: impl Fn() -> bool) {
                 cluster.handle().enter(|world| world.observe(&Happening::Looked { member: slot, applied }));
             }
         }
-        for member in cluster.roster().newest().iter() {
+        for member in cluster.membership_log().newest().iter() {
             let Some(slot) = cluster.slot_at(member) else { continue };
             if !cluster.is_settled(member) {
                 cluster.handle().enter(|world| world.crash(slot));

@@ -2,7 +2,7 @@
 use crate::plan::faults::{Action, neighbour};
 use detcd_runtime_sim::{Event, Slot, World};
 
-/// `leader` is the member that was last seen to lead.
+/// Carries out an action on a member. `leader` is the member that was last seen to lead.
 pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, lasting: u64) {
     if world.is_calm || action == Action::Nothing {
         return;
@@ -60,7 +60,7 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
             let mut others = others;
             let reached = if action == Action::Whisper { 1 } else { others.len().div_ceil(2) };
             for _ in 0..reached.min(others.len()) {
-                // Varies without a draw, which would shift what follows.
+                // The time picks the member, because a random draw would change all later ones.
                 others.remove((world.now() / 1_000) as usize % others.len());
             }
             isolate(world, member, others, lasting);

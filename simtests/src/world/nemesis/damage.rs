@@ -43,7 +43,7 @@ pub fn rot_newest_checkpoint(world: &mut World, member: Slot, place: u64) {
     let files = checkpoints(disk);
     let image = files.iter().rfind(|(name, bytes)| name.ends_with(".db") && !bytes.is_empty());
     let Some((image, _)) = image else { return };
-    // Hits the image, or the checksums beside it.
+    // The damage hits the image, or the checksums beside it.
     let sums = format!("{image}.sums");
     let of_sums = place.is_multiple_of(8);
     if !has_another_start(disk) {
@@ -115,7 +115,7 @@ fn target(disk: &Platter, place: u64) -> Option<Target> {
     if targets.is_empty() {
         return None;
     }
-    // Independent of the position within the segment.
+    // The prime makes this choice independent of the position within the segment.
     let at = (place % 7919) as usize % targets.len();
     Some(targets.swap_remove(at))
 }

@@ -14,7 +14,7 @@ impl Supervisor {
     fn halted(&mut self, member: Slot, why: &str, world: &mut World) {
         // A running member that finds damage can start from another checkpoint.
         if names_damage(world, member, why) && !why.starts_with("values in memory") {
-            // It would halt again.
+            // After a restart, the member would halt again.
             world.count("process: gave up a damaged log");
             return world.fail_permanently(member);
         }

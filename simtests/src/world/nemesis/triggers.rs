@@ -20,7 +20,7 @@ pub struct Triggers {
     led: Vec<u64>,
     /// The commit index that each new leader sent first; None once it has sent a higher one.
     told: Vec<Option<u64>>,
-    /// The last entry that was looked at for leases.
+    /// The index of the last entry that was searched for lease checkpoints.
     looked_at: u64,
     /// The leases whose remaining time is noted, and all that ever were.
     noted: BTreeSet<i64>,
@@ -53,7 +53,8 @@ impl Triggers {
 
     fn sending(&mut self, from: Slot, message: &Message, world: &mut World) {
         let moment = self.moment_of_sending(from, message);
-        // Only the data show this one, and it coincides with others. Decoding costs time, so only if a fault waits.
+        // Only the entries' data show `NotingLeases`, which coincides with other moments. They are decoded only if a
+        // fault waits for it.
         let notes_leases = !message.entries.is_empty()
             && message.r#type == MessageType::MsgApp as i32
             && self.waits_for(Moment::NotingLeases)
@@ -163,7 +164,7 @@ observer! {
         Removed { member, .. } => { self.take_steps(Moment::Forgotten, member, world) }
         Compacted { member } => { self.take_steps(Moment::Compacted, member, world) }
         Renewed { member, lease } if self.ever_noted.contains(&lease) => {
-            // A follower asks the leader.
+            // The fault hits the leader, to which a follower forwards renewals.
             self.take_steps(Moment::Renewed, self.leader().unwrap_or(member), world);
         }
         SyncIssued { member } => { self.take_steps(Moment::SyncIssued, member, world) }

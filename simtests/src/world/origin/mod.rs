@@ -4,7 +4,7 @@
 //! with the same bytes that users start with.
 mod past;
 
-use self::past::{DISKS, Life};
+use self::past::{DISKS, PastLog};
 use crate::plan::origin::{Origin, Past};
 use detcd_core::{
     ClusterId, Config, KeyRange, Member, MemberId, SeededBugs, View,
@@ -21,7 +21,7 @@ use detcd_proto::{
 use detcd_runtime_sim::{Concern, Rng, Slot, World};
 
 /// The initial data of a cluster.
-pub struct Beginning {
+pub struct InitialData {
     /// Names and contents of the files of each founder.
     disks: Vec<Vec<(String, Vec<u8>)>>,
     /// Committed entries, from index 1.
@@ -29,29 +29,29 @@ pub struct Beginning {
     /// The state after `entries`, if these do not determine it.
     pub view: Option<View>,
     /// The state that every member has at least reached.
-    pub initial: Initial,
+    pub initial: InitialStore,
     /// Earlier requests that some members have not applied, with their outcomes.
     pub pending: Vec<(Request, Outcome)>,
 }
 
 /// The store before the first operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Initial {
+pub struct InitialStore {
     pub revision: i64,
     /// Everything below was compacted; 0 if nothing was.
     pub compacted: i64,
     pub pairs: Vec<KeyValue>,
 }
 
-impl Default for Initial {
-    fn default() -> Initial {
-        Initial { revision: 1, compacted: 0, pairs: Vec::new() }
+impl Default for InitialStore {
+    fn default() -> InitialStore {
+        InitialStore { revision: 1, compacted: 0, pairs: Vec::new() }
     }
 }
 
-impl Beginning {
+impl InitialData {
     /// The disks of `founders` and the state on them; None for a new cluster.
-    pub fn of(origin: Origin, founders: &[Member], config: &Config) -> Option<Beginning> {
+    pub fn of(origin: Origin, founders: &[Member], config: &Config) -> Option<InitialData> {
         match origin {
             Origin::New => None,
             Origin::Restored { past, skip } => Some(restored(past, skip, founders, config)),
@@ -88,10 +88,10 @@ fn write(world: &mut World, slot: Slot, files: &[(String, Vec<u8>)]) {
 }
 
 fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
-    let MemberFiles { view, log_position, segment: (segment, log), snap: (name, small), .. } = founding;
+    let MemberFiles { view, log_position, segment: (segment, log), snap: (name, snap_file), .. } = founding;
     vec![
         (format!("{}/{}", snap::FOLDER, snap::BACKEND), image(view, &log_position)),
-        (format!("{}/{name}", snap::FOLDER), small),
+        (format!("{}/{name}", snap::FOLDER), snap_file),
         (format!("member/wal/{}", segment.file_name()), log.to_vec()),
     ]
 }
@@ -117,16 +117,16 @@ fn conf_state(members: &[Member]) -> ConfState {
     ConfState { voters, ..ConfState::default() }
 }
 
-fn initial(view: &View) -> Initial {
+fn initial(view: &View) -> InitialStore {
     let pairs = view.keyspace.range(&KeyRange::all(), 0).map(|record| messages::key_value(record.to_kv()));
-    Initial {
+    InitialStore {
         revision: view.keyspace.revision(),
         compacted: view.keyspace.compact_revision(),
         pairs: pairs.collect(),
     }
 }
 
-fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config) -> Beginning {
+fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config) -> InitialData {
     let others: Vec<Member> = (0..past.members)
         .map(|number| {
             let peer_urls = vec![format!("http://old{number}:2380")];
@@ -139,10 +139,10 @@ fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config)
             }
         })
         .collect();
-    let life = past.live(&others, config);
-    let view = life.state_at(life.last_index(), config).view();
-    let (index, conf_state) = (life.last_index(), conf_state(&others));
-    let snapshot = image(view.clone(), &LogPosition { index, term: life.term_at(index), conf_state });
+    let past_log = past.draw_log(&others, config);
+    let view = past_log.state_at(past_log.last_index(), config).view();
+    let (index, conf_state) = (past_log.last_index(), conf_state(&others));
+    let snapshot = image(view.clone(), &LogPosition { index, term: past_log.term_at(index), conf_state });
 
     let members: Vec<Member> =
         founders.iter().map(|member| Member { client_urls: Vec::new(), ..member.clone() }).collect();
@@ -157,7 +157,7 @@ fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config)
         initial.revision += skip;
         initial.compacted = initial.revision;
     }
-    Beginning {
+    InitialData {
         disks: founders.iter().map(|me| directory(founding(me))).collect(),
         entries: founding_entries(&members),
         view: Some(View { members: named, removed, keyspace, ..view }),
@@ -167,11 +167,11 @@ fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config)
 }
 
 /// Imports the directories of members that stopped at different positions of the log.
-fn imported(past: Past, founders: &[Member], config: &Config) -> Beginning {
-    let life = past.live(founders, config);
+fn imported(past: Past, founders: &[Member], config: &Config) -> InitialData {
+    let past_log = past.draw_log(founders, config);
     let rng = &mut Rng::split(past.seed, Concern::Workload, DISKS);
-    let last = life.last_index();
-    // By then the leader has published itself.
+    let last = past_log.last_index();
+    // By this index every founder has published itself.
     let first = founders.len() as u64 * 2 + 1;
     let committed = last - rng.below(4).min(last - first);
     let full = rng.subset(founders.len(), founders.len() / 2 + 1);
@@ -181,36 +181,42 @@ fn imported(past: Past, founders: &[Member], config: &Config) -> Beginning {
         let is_full = full.contains(&slot);
         let end = if is_full { rng.between(committed, last) } else { rng.between(first, last) };
         let commit = rng.between(first, committed.min(end));
-        let held = rng.between(first, commit);
-        let small = if rng.coin() { rng.between(first, held) } else { 0 };
+        let backend_index = rng.between(first, commit);
+        let snap_index = if rng.coin() { rng.between(first, backend_index) } else { 0 };
         // A majority has voted in the last term, so it cannot have a second leader.
-        let (term, vote) = if is_full { (life.term_at(last), leader.0) } else { (life.term_at(end), 0) };
-        let left =
-            Left { held, small, end, hard_state: HardState { term, vote, commit }, is_cut: rng.coin() };
-        disks.push(directory(left.import(me, founders, &life, config)));
+        let (term, vote) =
+            if is_full { (past_log.term_at(last), leader.0) } else { (past_log.term_at(end), 0) };
+        let stopped = StoppedMember {
+            backend_index,
+            snap_index,
+            end,
+            hard_state: HardState { term, vote, commit },
+            is_cut: rng.coin(),
+        };
+        disks.push(directory(stopped.import(me, founders, &past_log, config)));
         least = least.min(commit);
     }
-    let pending = life.asked.iter().filter(|(index, ..)| *index > least);
+    let pending = past_log.asked.iter().filter(|(index, ..)| *index > least);
     let pending = pending.map(|(index, request, outcome)| {
         // The end of the log may or may not be committed later.
         let unknown = || Outcome::Unknown("asked for before the run".into());
         (request.clone(), if *index > committed { unknown() } else { outcome.clone() })
     });
-    Beginning {
+    InitialData {
         disks,
-        initial: initial(&life.state_at(least, config).view()),
+        initial: initial(&past_log.state_at(least, config).view()),
         pending: pending.collect(),
-        entries: life.entries[..committed as usize].to_vec(),
+        entries: past_log.entries[..committed as usize].to_vec(),
         view: None,
     }
 }
 
 /// The data directory of a stopped etcd.
-struct Left {
+struct StoppedMember {
     /// The index of the backend file.
-    held: u64,
+    backend_index: u64,
     /// The index of the last snapshot file; 0 for none.
-    small: u64,
+    snap_index: u64,
     /// The last index of the log.
     end: u64,
     hard_state: HardState,
@@ -218,35 +224,35 @@ struct Left {
     is_cut: bool,
 }
 
-impl Left {
-    fn import(self, me: &Member, founders: &[Member], life: &Life, config: &Config) -> MemberFiles {
+impl StoppedMember {
+    fn import(self, me: &Member, founders: &[Member], past_log: &PastLog, config: &Config) -> MemberFiles {
         let log_position =
-            |index| LogPosition { index, term: life.term_at(index), conf_state: conf_state(founders) };
-        let view = |index| life.state_at(index, config).view();
-        let backend = image(view(self.held), &log_position(self.held));
-        let small: Option<Snapshot> = (self.small > 0).then(|| {
-            let file = snap::encode(&snap::message(&view(self.small), &log_position(self.small)));
+            |index| LogPosition { index, term: past_log.term_at(index), conf_state: conf_state(founders) };
+        let view = |index| past_log.state_at(index, config).view();
+        let backend = image(view(self.backend_index), &log_position(self.backend_index));
+        let snapshot: Option<Snapshot> = (self.snap_index > 0).then(|| {
+            let file = snap::encode(&snap::message(&view(self.snap_index), &log_position(self.snap_index)));
             snap::decode(&file).expect("a file of our own")
         });
-        adopt(load(&backend), &self.log(me, founders, life), small.as_ref())
+        adopt(load(&backend), &self.log(me, founders, past_log), snapshot.as_ref())
             .expect("a directory without a flaw")
     }
 
-    fn log(&self, me: &Member, founders: &[Member], life: &Life) -> Replayed {
+    fn log(&self, me: &Member, founders: &[Member], past_log: &PastLog) -> Replayed {
         let cluster = ClusterId::of_members(founders.iter().map(|member| member.id));
         let metadata = Metadata { node_id: me.id.0, cluster_id: cluster.0 };
         let mut writer = Writer::create(&metadata, u64::MAX);
         let mark = walpb::Snapshot {
-            index: self.small,
-            term: life.term_at(self.small),
+            index: self.snap_index,
+            term: past_log.term_at(self.snap_index),
             conf_state: Some(conf_state(founders)),
         };
-        let from = if self.is_cut && self.small > 0 { self.small } else { 0 };
+        let from = if self.is_cut && self.snap_index > 0 { self.snap_index } else { 0 };
         if from > 0 {
             writer.mark(&mark);
         }
-        writer.save(&life.entries[from as usize..self.end as usize], Some(&self.hard_state));
-        if from == 0 && self.small > 0 {
+        writer.save(&past_log.entries[from as usize..self.end as usize], Some(&self.hard_state));
+        if from == 0 && self.snap_index > 0 {
             writer.mark(&mark);
         }
         let (segment, bytes) = writer.take().expect("something was written");

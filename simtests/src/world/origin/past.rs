@@ -11,17 +11,17 @@ use detcd_proto::{
 };
 use detcd_runtime_sim::{Concern, Rng};
 
-/// Numbers of generators, apart from those of the run.
+/// The numbers of the generators for the earlier log and for the disks. The run uses others.
 const LOG: u64 = 8_000;
 pub(super) const DISKS: u64 = 8_001;
 
 /// A log with the requests of its clients, by index.
-pub(super) struct Life {
+pub(super) struct PastLog {
     pub entries: Vec<Entry>,
     pub asked: Vec<(u64, Request, Outcome)>,
 }
 
-impl Life {
+impl PastLog {
     /// The state after applying the first `index` entries.
     pub fn state_at(&self, index: u64, config: &Config) -> State {
         let mut state = State::new(&Config { bugs: SeededBugs::NONE, ..config.clone() });
@@ -41,18 +41,19 @@ impl Life {
 }
 
 impl Past {
-    pub(super) fn live(self, founders: &[Member], config: &Config) -> Life {
+    pub(super) fn draw_log(self, founders: &[Member], config: &Config) -> PastLog {
         let entries = founding_entries(founders);
         let mut state = State::new(&Config { bugs: SeededBugs::NONE, ..config.clone() });
         for entry in &entries {
             state.apply(entry, &mut Vec::new());
         }
         let rng = Rng::split(self.seed, Concern::Workload, LOG);
-        let life = Life { entries, asked: Vec::new() };
-        let mut author = Author { life, state, term: 2, rng, keys: self.keys, leases: Vec::new(), values: 0 };
-        author.write(None);
+        let past_log = PastLog { entries, asked: Vec::new() };
+        let mut writer =
+            PastLogWriter { past_log, state, term: 2, rng, keys: self.keys, leases: Vec::new(), values: 0 };
+        writer.write(None);
         for member in founders {
-            author.write(Some(pb::InternalRaftRequest {
+            writer.write(Some(pb::InternalRaftRequest {
                 cluster_member_attr_set: Some(Box::new(ClusterMemberAttrSetRequest {
                     member_id: member.id.0,
                     member_attributes: Some(Attributes {
@@ -63,36 +64,36 @@ impl Past {
                 ..Default::default()
             }));
         }
-        author.write(Some(pb::InternalRaftRequest {
+        writer.write(Some(pb::InternalRaftRequest {
             cluster_version_set: Some(Box::new(ClusterVersionSetRequest { ver: "3.7.0".to_owned() })),
             ..Default::default()
         }));
-        let users_after = if self.has_users { author.rng.below(self.requests) } else { u64::MAX };
+        let users_after = if self.has_users { writer.rng.below(self.requests) } else { u64::MAX };
         for number in 0..self.requests {
             if number == users_after {
-                author.add_users();
+                writer.add_users();
             }
-            if author.rng.permille(40) {
-                author.term += author.rng.between(1, 3);
-                author.write(None);
+            if writer.rng.permille(40) {
+                writer.term += writer.rng.between(1, 3);
+                writer.write(None);
             }
-            let request = author.request();
-            let outcome = answer(author.ask(Some(internal(&request))));
-            author.life.asked.push((author.life.last_index(), request, outcome));
+            let request = writer.request();
+            let outcome = answer(writer.ask(Some(internal(&request))));
+            writer.past_log.asked.push((writer.past_log.last_index(), request, outcome));
         }
         if self.has_users {
             // From here on, requests without a user would be rejected.
-            author.write(Some(pb::InternalRaftRequest {
+            writer.write(Some(pb::InternalRaftRequest {
                 auth_enable: Some(Box::default()),
                 ..Default::default()
             }));
         }
-        author.life
+        writer.past_log
     }
 }
 
-struct Author {
-    life: Life,
+struct PastLogWriter {
+    past_log: PastLog,
     /// The state after all entries, for requests that refer to it.
     state: State,
     term: u64,
@@ -102,7 +103,7 @@ struct Author {
     values: u64,
 }
 
-impl Author {
+impl PastLogWriter {
     /// Appends an entry that cannot fail.
     fn write(&mut self, request: Option<pb::InternalRaftRequest>) {
         self.ask(request).expect("the cluster has room, and this is asked for once");
@@ -110,20 +111,20 @@ impl Author {
 
     /// Appends an entry; without a request, the empty one of a new leader.
     fn ask(&mut self, request: Option<pb::InternalRaftRequest>) -> core::Outcome {
-        let index = self.life.last_index() + 1;
+        let index = self.past_log.last_index() + 1;
         let data = request.map(|request| {
             let header = pb::RequestHeader { id: index, ..Default::default() };
             pb::InternalRaftRequest { header: Some(header), ..request }.encode_to_vec().into()
         });
         let entry = Entry { r#type: EntryType::EntryNormal.into(), term: self.term, index, data };
         let applied = self.state.apply(&entry, &mut Vec::new());
-        self.life.entries.push(entry);
+        self.past_log.entries.push(entry);
         applied.outcome
     }
 
     fn add_users(&mut self) {
         for name in [ROOT, "alice"] {
-            // Not the hash of any password.
+            // This is not the hash of any password.
             let hashed_password = "aGFzaA==".to_owned();
             let add = pb::AuthUserAddRequest { name: name.to_owned(), hashed_password, ..Default::default() };
             self.write(Some(pb::InternalRaftRequest {
@@ -153,7 +154,7 @@ impl Author {
         let value = format!("old-{}", self.values).into_bytes();
         let lease = match self.leases.len() {
             0 => 0,
-            held if self.rng.permille(200) => self.leases[self.rng.index(held)],
+            count if self.rng.permille(200) => self.leases[self.rng.index(count)],
             _ => 0,
         };
         PutRequest { key: self.key(), value, lease, ..PutRequest::default() }

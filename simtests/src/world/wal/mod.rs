@@ -1,4 +1,4 @@
-//! A member's log, read from the bytes on their way to its disk.
+//! Reads a member's log from its disk, or from the bytes on their way there.
 mod protobuf;
 
 use self::protobuf::{Value, fields};
@@ -63,7 +63,7 @@ impl Record {
         Some(raftpb::Entry { r#type: *kind, term: hash.term, index: *index, data: data.clone() })
     }
 
-    /// Index and term.
+    /// The index and term of a checkpoint.
     pub fn checkpoint(&self) -> Option<(u64, u64)> {
         let Record::Checkpoint { index, term } = *self else { return None };
         Some((index, term))
@@ -168,11 +168,11 @@ struct ReadLog {
     segments: Vec<(SegmentName, Bytes)>,
     /// `None` if it is damaged.
     log: Option<Replayed>,
-    /// Of its entries.
+    /// The hashes of its entries, computed on first use.
     hashes: OnceCell<Vec<EntryHash>>,
 }
 
-/// Each member's log, before and after the last changes.
+/// The number of logs that are cached: enough for each member's, before and after its last changes.
 const KNOWN_MAX: usize = 16;
 
 thread_local! {
@@ -326,7 +326,7 @@ impl<'a> Frame<'a> {
         }
     }
 
-    /// Index and term, unless it is that of a new log.
+    /// The index and term of a checkpoint, except for the empty one with which a new log begins.
     fn checkpoint(&self) -> Option<(u64, u64)> {
         if self.kind != CHECKPOINT {
             return None;

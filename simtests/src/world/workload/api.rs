@@ -54,7 +54,7 @@ impl Workload {
         request
     }
 
-    /// `keeps`: how many in a thousand need the key to be there, because they keep its value or its lease.
+    /// A put with any options. With a chance of `keeps` in a thousand each, it keeps the key's value or its lease.
     pub(super) fn any_put(&mut self, rng: &mut Rng, key: Vec<u8>, keeps: u64) -> PutRequest {
         let (ignore_value, ignore_lease) = (rng.permille(keeps), rng.permille(keeps));
         let held = self.leases.get(rng.index(self.leases.len())).filter(|_| rng.permille(200));
@@ -81,7 +81,7 @@ impl Workload {
         }
     }
 
-    /// Every operation gets keys of its own: a transaction that writes a key twice is rejected.
+    /// The operations of one branch. Each gets keys of its own: a transaction that writes a key twice is rejected.
     fn branch(&mut self, rng: &mut Rng, keys: Range<u64>, depth: u64) -> Vec<Request> {
         let mut branch = Vec::new();
         let mut first = keys.start;

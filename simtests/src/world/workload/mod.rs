@@ -35,7 +35,7 @@ pub enum Step {
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: i64,
-    /// Otherwise it expires.
+    /// The client renews the lease; otherwise it lets it expire.
     is_renewed: bool,
 }
 

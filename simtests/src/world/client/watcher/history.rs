@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 /// A watcher and everything that it was told.
 #[derive(Clone)]
-pub struct Watched {
-    wish: Arc<WatchOptions>,
+pub struct WatchHistory {
+    options: Arc<WatchOptions>,
     inner: Shared<Inner>,
 }
 
-/// One stream as it was, for reports.
+/// One stream with all its replies, for reports.
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub at_ns: u64,
@@ -32,18 +32,18 @@ struct Inner {
     streams: Option<Vec<Stream>>,
 }
 
-impl Watched {
-    pub fn new(wish: WatchOptions) -> Watched {
+impl WatchHistory {
+    pub fn new(options: WatchOptions) -> WatchHistory {
         let filter = Filter {
-            key: wish.key.clone(),
-            range_end: wish.range_end.clone(),
-            no_puts: wish.no_puts,
-            no_deletes: wish.no_deletes,
-            prev_kv: wish.prev_kv,
-            fragment: wish.fragment,
+            key: options.key.clone(),
+            range_end: options.range_end.clone(),
+            no_puts: options.no_puts,
+            no_deletes: options.no_deletes,
+            prev_kv: options.prev_kv,
+            fragment: options.fragment,
         };
         let inner = Inner { heard: Heard::new(filter), opened: 0, streams: None };
-        Watched { wish: Arc::new(wish), inner: Shared::new(inner) }
+        WatchHistory { options: Arc::new(options), inner: Shared::new(inner) }
     }
 
     /// Keeps every stream from now on.
@@ -58,7 +58,7 @@ impl Watched {
     /// A stream begins at a member with this revision and this compaction. Returns the revision to ask for; 0: from now
     /// on.
     pub fn opened(&self, at_ns: u64, member: Slot, revision: i64, compacted: i64) -> i64 {
-        let first = match self.wish.start {
+        let first = match self.options.start {
             Start::Now => 0,
             Start::Past(back) => revision.saturating_sub(back).max(1),
             Start::Future(ahead) => revision + ahead,
@@ -73,7 +73,7 @@ impl Watched {
         })
     }
 
-    /// A reply on the newest stream.
+    /// Records a reply on the newest stream, if streams are kept.
     pub fn arrived(&self, at_ns: u64, reply: &WatchResponse) {
         self.inner.with(|inner| {
             if let Some(stream) = inner.streams.as_mut().and_then(|streams| streams.last_mut()) {
@@ -82,8 +82,8 @@ impl Watched {
         });
     }
 
-    pub fn wish(&self) -> &WatchOptions {
-        &self.wish
+    pub fn options(&self) -> &WatchOptions {
+        &self.options
     }
 
     /// The first revision of which the watcher was told nothing yet; 0 before the first stream.

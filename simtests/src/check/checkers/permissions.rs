@@ -21,7 +21,7 @@ use detcd_proto::authpb::permission::Type;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
-pub struct Permits(Shared<Inner>);
+pub struct Permissions(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -41,14 +41,14 @@ struct Asked<'a> {
     outcome: &'a Outcome,
 }
 
-impl Permits {
+impl Permissions {
     /// The number of checked answers.
     pub fn checked(&self) -> u64 {
         self.0.lock().checked
     }
 
     /// Compares a member's table with that of other members.
-    fn look(&self, update: &StateUpdate) -> Option<String> {
+    fn check_state(&self, update: &StateUpdate) -> Option<String> {
         let table = &update.view.auth;
         let mut inner = self.0.lock();
         let known = inner.tables.entry(table.revision()).or_insert_with(|| table.clone());
@@ -69,12 +69,12 @@ impl Permits {
         if !was_on || !is_whole {
             return None;
         }
-        let permits = |table: &&Table| needs.iter().all(|need| need.permitted(table, asked.user));
+        let allows = |table: &&Table| needs.iter().all(|need| need.permitted(table, asked.user));
         let is_right = match asked.outcome {
-            Outcome::Ok(_) => tables.iter().any(permits),
+            Outcome::Ok(_) => tables.iter().any(allows),
             Outcome::Failed(ClientError::Other(text)) if text.contains("permission denied") => {
                 // An interval also covers keys that no client uses, so a denial of it may be right.
-                needs.iter().any(|need| need.is_interval) || !tables.iter().all(permits)
+                needs.iter().any(|need| need.is_interval) || !tables.iter().all(allows)
             }
             Outcome::Failed(_) | Outcome::Unknown(_) => return None,
         };
@@ -92,13 +92,16 @@ impl Permits {
     }
 }
 
-impl ClientObserver for Permits {
+impl ClientObserver for Permissions {
     fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
         match event {
             ClientEvent::Answering(&Answer { user, call, arrived_ns, outcome, state: after, .. }) => {
                 let (Some((user, before)), Call::Request(request)) = (user, call) else { return None };
                 let asked = Asked { user, request, arrived_ns, before, after, outcome };
-                let wrong = self.look(before).or_else(|| self.look(after)).or_else(|| self.check(&asked));
+                let wrong = self
+                    .check_state(before)
+                    .or_else(|| self.check_state(after))
+                    .or_else(|| self.check(&asked));
                 return Some(("auth", wrong?));
             }
             ClientEvent::LoggedIn { user, is_right_password: false } => {
@@ -210,10 +213,10 @@ mod tests {
     }
 
     fn wrong(before: &Table, after: &Table, request: &Request, outcome: &Outcome) -> Option<String> {
-        let (permits, before, after) = (Permits::default(), update(before), update(after));
-        assert_eq!(permits.look(&before).or_else(|| permits.look(&after)), None);
+        let (permissions, before, after) = (Permissions::default(), update(before), update(after));
+        assert_eq!(permissions.check_state(&before).or_else(|| permissions.check_state(&after)), None);
         let user = "ann";
-        permits.check(&Asked { user, request, arrived_ns: 1, before: &before, after: &after, outcome })
+        permissions.check(&Asked { user, request, arrived_ns: 1, before: &before, after: &after, outcome })
     }
 
     #[test]
@@ -247,8 +250,8 @@ mod tests {
         assert_eq!(other.change_password("ann", Bytes::from_static(b"other")), Ok(()));
         let mut same_revision = one.clone();
         assert_eq!(same_revision.change_password("ann", Bytes::from_static(b"new")), Ok(()));
-        let permits = Permits::default();
-        assert_eq!(permits.look(&update(&other)), None);
-        assert!(permits.look(&update(&same_revision)).is_some());
+        let permissions = Permissions::default();
+        assert_eq!(permissions.check_state(&update(&other)), None);
+        assert!(permissions.check_state(&update(&same_revision)).is_some());
     }
 }

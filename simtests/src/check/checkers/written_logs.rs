@@ -4,7 +4,7 @@
 use super::difference::difference;
 use crate::{
     world::cluster::Cluster,
-    world::origin::Beginning,
+    world::origin::InitialData,
     world::shared::Shared,
     world::wal::{FOLDER, Record, is_log, read, records},
 };
@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc};
 type Log = BTreeMap<u64, raftpb::Entry>;
 
 #[derive(Clone, Default)]
-pub struct Rebuilt {
+pub struct WrittenLogs {
     /// The newest entry that each member wrote at each index.
     logs: Shared<BTreeMap<Slot, Log>>,
     /// Entries committed before the run.
@@ -25,12 +25,12 @@ pub struct Rebuilt {
     view: Option<Arc<View>>,
 }
 
-impl Rebuilt {
-    /// For a run that starts with data.
-    pub fn behind(beginning: &Beginning) -> Rebuilt {
-        let past = beginning.entries.iter().map(|entry| (entry.index, entry.clone())).collect();
-        let view = beginning.view.clone().map(Arc::new);
-        Rebuilt { logs: Shared::default(), past: Arc::new(past), view }
+impl WrittenLogs {
+    /// The logs of a run that starts with data.
+    pub fn starting_from(initial_data: &InitialData) -> WrittenLogs {
+        let past = initial_data.entries.iter().map(|entry| (entry.index, entry.clone())).collect();
+        let view = initial_data.view.clone().map(Arc::new);
+        WrittenLogs { logs: Shared::default(), past: Arc::new(past), view }
     }
 
     fn appending(&self, member: Slot, bytes: &[u8]) {
@@ -50,7 +50,7 @@ impl Rebuilt {
         }
     }
 
-    /// The last writes may be lost, and the entries that they had replaced may be there again.
+    /// Reads the log again at a boot: the last writes may be lost, and the entries that they replaced may be back.
     fn booting(&self, member: Slot, world: &World) {
         if let Some(Some(there)) = read(world.disk(member).cached(FOLDER)) {
             let mut logs = self.logs.lock();
@@ -92,7 +92,7 @@ impl Rebuilt {
         let applied = log.len() as u64;
         let mut updates = cluster.updates();
         let (slot, update) = updates.find(|(_, update)| update.raft_status.applied == applied)?;
-        let parts = Shown::of(&view).differs(&Shown::of(&update.view))?;
+        let parts = ViewText::of(&view).differs(&ViewText::of(&update.view))?;
         let name = format!("m{}", slot + 1);
         let what = difference((&update.view, &name), (&view, "the log")).unwrap_or(parts);
         Some(format!(
@@ -103,10 +103,10 @@ impl Rebuilt {
 
 /// Compares the states of all members with the same applied index, learners and compactions included.
 pub fn same_everywhere(cluster: &Cluster) -> Option<String> {
-    let mut first: Option<(String, Arc<StateUpdate>, Shown)> = None;
+    let mut first: Option<(String, Arc<StateUpdate>, ViewText)> = None;
     for (slot, update) in cluster.updates() {
         let (name, applied, shown) =
-            (format!("m{}", slot + 1), update.raft_status.applied, Shown::of(&update.view));
+            (format!("m{}", slot + 1), update.raft_status.applied, ViewText::of(&update.view));
         match &first {
             None => first = Some((name, update, shown)),
             Some((one, before, first)) if before.raft_status.applied == applied => {
@@ -122,7 +122,7 @@ pub fn same_everywhere(cluster: &Cluster) -> Option<String> {
 }
 
 observer! {
-    impl Observer for Rebuilt (&mut self, world) {
+    impl Observer for WrittenLogs (&mut self, world) {
         Appending { member, name, bytes } if is_log(name) => { self.appending(member, bytes) }
         Booting { member } => { self.booting(member, world) }
     }
@@ -132,10 +132,10 @@ observer! {
 const CONTEXT: usize = 40;
 
 /// All parts of a view, as text.
-struct Shown([(&'static str, String); 6]);
+struct ViewText([(&'static str, String); 6]);
 
-impl Shown {
-    fn of(view: &View) -> Shown {
+impl ViewText {
+    fn of(view: &View) -> ViewText {
         let keyspace = &view.keyspace;
         let keys = format!(
             "revision {} compacted {} hash {:?}",
@@ -143,7 +143,7 @@ impl Shown {
             keyspace.compact_revision(),
             keyspace.hash_kv(0)
         );
-        Shown([
+        ViewText([
             ("keys", keys),
             ("leases", format!("{:?}", view.leases.iter().collect::<Vec<_>>())),
             ("users and roles", format!("{:?}", view.auth)),
@@ -154,7 +154,7 @@ impl Shown {
     }
 
     /// The first part that differs, with both texts around the difference.
-    fn differs(&self, other: &Shown) -> Option<String> {
+    fn differs(&self, other: &ViewText) -> Option<String> {
         let ((what, ours), (_, theirs)) = self.0.iter().zip(&other.0).find(|(one, other)| one != other)?;
         let alike = ours.chars().zip(theirs.chars()).take_while(|(one, other)| one == other).count();
         let part = |text: &str| {

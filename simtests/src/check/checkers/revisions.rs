@@ -1,12 +1,12 @@
 //! State equality: members that have applied the same entries show the same revisions, changes and alarms. Every
 //! published state is compared during the run.
 //!
-//! The chronicle is also a client. It reads every key that a revision changed, soon after the change, so that the
+//! This checker is also a client. It reads every key that a revision changed, soon after the change, so that the
 //! linearizability checker has evidence even for writes without an answer.
-use super::difference::{alarms as told, changes};
+use super::difference::{alarms as describe_alarms, changes};
 use crate::world::{
     client::{
-        Recorder,
+        HistoryRecorder,
         events::{ClientEvent, ClientObserver, Finding},
     },
     cluster::Cluster,
@@ -24,41 +24,41 @@ use std::{collections::BTreeMap, hash::Hasher, sync::Arc};
 pub const READER: u32 = 1_000;
 
 /// The changes of each revision, unless a compaction came first.
-pub type Made = BTreeMap<i64, Vec<Record>>;
+pub type RevisionRecords = BTreeMap<i64, Vec<Record>>;
 
 #[derive(Clone)]
-pub struct Chronicle {
+pub struct ShownRevisions {
     inner: Shared<Inner>,
-    recorder: Recorder,
+    recorder: HistoryRecorder,
 }
 
 #[derive(Default)]
 struct Inner {
     /// A hash of the changes of each revision, and the first member that showed them.
     changes: BTreeMap<i64, (u64, Slot)>,
-    records: Arc<Made>,
+    records: Arc<RevisionRecords>,
     /// The revision and the alarms after so many applied entries, and the first member that showed them.
     applied: BTreeMap<u64, (i64, Arc<Vec<AlarmMember>>, Slot)>,
     /// The last revision compared of each member, and the life in which it was.
-    looked: BTreeMap<Slot, (u64, i64)>,
+    last_compared: BTreeMap<Slot, (u64, i64)>,
     /// The newest revision that any member has shown.
     newest: i64,
     /// The number of revisions that a second member has shown, too.
     compared: u64,
 }
 
-impl Chronicle {
-    /// Its reads are recorded in this history.
-    pub fn new(recorder: Recorder) -> Chronicle {
-        Chronicle { inner: Shared::default(), recorder }
+impl ShownRevisions {
+    /// `recorder` gets the checker's own reads.
+    pub fn new(recorder: HistoryRecorder) -> ShownRevisions {
+        ShownRevisions { inner: Shared::default(), recorder }
     }
 
     /// Compares a published state with those of other members. Returns the difference, if there is one.
-    pub fn look(&self, member: Slot, life: u64, update: &StateUpdate) -> Option<String> {
-        self.inner.with(|inner| inner.look(member, life, update, &self.recorder))
+    pub fn check_state(&self, member: Slot, life: u64, update: &StateUpdate) -> Option<String> {
+        self.inner.with(|inner| inner.check_state(member, life, update, &self.recorder))
     }
 
-    pub fn records(&self) -> Arc<Made> {
+    pub fn records(&self) -> Arc<RevisionRecords> {
         self.inner.lock().records.clone()
     }
 
@@ -68,15 +68,21 @@ impl Chronicle {
     }
 }
 
-impl ClientObserver for Chronicle {
+impl ClientObserver for ShownRevisions {
     fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
         let ClientEvent::Answering(answer) = event else { return None };
-        Some(("same-state", self.look(answer.member, answer.life, answer.state)?))
+        Some(("same-state", self.check_state(answer.member, answer.life, answer.state)?))
     }
 }
 
 impl Inner {
-    fn look(&mut self, member: Slot, life: u64, update: &StateUpdate, recorder: &Recorder) -> Option<String> {
+    fn check_state(
+        &mut self,
+        member: Slot,
+        life: u64,
+        update: &StateUpdate,
+        recorder: &HistoryRecorder,
+    ) -> Option<String> {
         let keyspace = &update.view.keyspace;
         let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
         let applied = update.raft_status.applied;
@@ -87,9 +93,9 @@ impl Inner {
             return Some(format!(
                 "with {applied} entries applied the alarms differ (m{}: {}, m{}: {})",
                 *first + 1,
-                told(raised),
+                describe_alarms(raised),
                 member + 1,
-                told(alarms)
+                describe_alarms(alarms)
             ));
         }
         if *known != revision {
@@ -99,14 +105,14 @@ impl Inner {
                 member + 1
             ));
         }
-        let before = self.looked.insert(member, (life, revision));
+        let before = self.last_compared.insert(member, (life, revision));
         let from = before.filter(|&(known, _)| known == life).map_or(1, |(_, revision)| revision) + 1;
         if from > revision {
             return None;
         }
         let newest = self.newest;
         let records = Arc::make_mut(&mut self.records);
-        // Ascending, as the changes are.
+        // The sums are in the order of revisions, as the changes are.
         let mut sums: Vec<(i64, Stir)> = Vec::new();
         for record in keyspace.changes(from.max(compacted + 1)) {
             let at = record.mod_revision();
@@ -128,7 +134,7 @@ impl Inner {
             for (i, record) in records.iter().enumerate() {
                 // Of two changes of one key only the last is visible at the revision.
                 if records[i + 1..].iter().all(|later| later.key() != record.key()) {
-                    recorder.witness(READER, one_at(record, *at), shown(record, revision));
+                    recorder.witness(READER, read_at(record, *at), shown(record, revision));
                 }
             }
         }
@@ -153,7 +159,7 @@ impl Inner {
     }
 }
 
-fn one_at(record: &Record, revision: i64) -> Request {
+fn read_at(record: &Record, revision: i64) -> Request {
     let key = record.key().to_vec();
     Request::Range(RangeRequest { key, revision, serializable: true, ..RangeRequest::default() })
 }
@@ -165,7 +171,7 @@ fn shown(record: &Record, revision: i64) -> Outcome {
     Outcome::Ok(Response::Range(RangeResponse { revision, kvs, more: false, count }))
 }
 
-/// The record as a watch tells of it.
+/// The event that a watcher gets for this record.
 pub fn event(record: &Record) -> Event {
     let kv = key_value(record.to_kv());
     if record.is_tombstone() {

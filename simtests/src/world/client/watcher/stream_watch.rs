@@ -16,14 +16,14 @@ enum Stage {
 }
 
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct StreamWatch {
     pub id: i64,
     stage: Stage,
 }
 
-/// How a watch takes a reply.
+/// The meaning of a reply for one watch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum Disposition {
     ForOthers,
     Heard,
     /// The cancellation that the client asked for.
@@ -32,23 +32,25 @@ pub(super) enum Taken {
     Wrong,
 }
 
-impl Lane {
-    pub fn new(id: i64) -> Lane {
-        Lane { id, stage: Stage::Creating }
+impl StreamWatch {
+    pub fn new(id: i64) -> StreamWatch {
+        StreamWatch { id, stage: Stage::Creating }
     }
 
-    pub fn take(&mut self, reply: &WatchResponse) -> Taken {
+    pub fn take(&mut self, reply: &WatchResponse) -> Disposition {
         match (self.stage, reply.watch_id == self.id) {
             // Progress that was reported before the watch existed.
-            (Stage::Creating, false) if reply.watch_id == ALL && !reply.canceled => Taken::ForOthers,
-            (_, false) if reply.watch_id != ALL => Taken::ForOthers,
-            (Stage::Creating, true) if !reply.created => Taken::Wrong,
+            (Stage::Creating, false) if reply.watch_id == ALL && !reply.canceled => Disposition::ForOthers,
+            (_, false) if reply.watch_id != ALL => Disposition::ForOthers,
+            (Stage::Creating, true) if !reply.created => Disposition::Wrong,
             (Stage::Creating, true) => {
                 self.stage = Stage::Watching;
-                Taken::Heard
+                Disposition::Heard
             }
-            (Stage::Cancelling, true) if reply.canceled && reply.compact_revision == 0 => Taken::Cancelled,
-            (Stage::Creating | Stage::Watching | Stage::Cancelling, _) => Taken::Heard,
+            (Stage::Cancelling, true) if reply.canceled && reply.compact_revision == 0 => {
+                Disposition::Cancelled
+            }
+            (Stage::Creating | Stage::Watching | Stage::Cancelling, _) => Disposition::Heard,
         }
     }
 
@@ -60,7 +62,7 @@ impl Lane {
         self.stage = Stage::Cancelling;
     }
 
-    /// The watch is created again after its cancellation. `stride`: more than any ID at the beginning.
+    /// The watch is created again after its cancellation. `stride` must exceed every first ID.
     pub fn create_again(&mut self, rng: &mut Rng, stride: i64) {
         if rng.coin() {
             self.id += stride;
@@ -79,23 +81,26 @@ mod tests {
         let reply = |watch_id| WatchResponse { watch_id, ..WatchResponse::default() };
         let created = |watch_id| WatchResponse { created: true, ..reply(watch_id) };
         let cancelled = |watch_id| WatchResponse { canceled: true, ..reply(watch_id) };
-        let mut lane = Lane::new(2);
-        assert_eq!(lane.take(&reply(ALL)), Taken::ForOthers);
-        assert_eq!(lane.take(&reply(2)), Taken::Wrong);
-        assert_eq!(lane.take(&created(1)), Taken::ForOthers);
-        assert_eq!(lane.take(&created(2)), Taken::Heard);
-        assert_eq!((lane.take(&reply(2)), lane.take(&reply(ALL))), (Taken::Heard, Taken::Heard));
+        let mut watch = StreamWatch::new(2);
+        assert_eq!(watch.take(&reply(ALL)), Disposition::ForOthers);
+        assert_eq!(watch.take(&reply(2)), Disposition::Wrong);
+        assert_eq!(watch.take(&created(1)), Disposition::ForOthers);
+        assert_eq!(watch.take(&created(2)), Disposition::Heard);
+        assert_eq!(
+            (watch.take(&reply(2)), watch.take(&reply(ALL))),
+            (Disposition::Heard, Disposition::Heard)
+        );
         // The checker handles cancellations without a request.
-        assert_eq!(lane.take(&cancelled(2)), Taken::Heard);
-        lane.cancel();
-        assert_eq!(lane.take(&reply(2)), Taken::Heard);
+        assert_eq!(watch.take(&cancelled(2)), Disposition::Heard);
+        watch.cancel();
+        assert_eq!(watch.take(&reply(2)), Disposition::Heard);
         let compacted = WatchResponse { compact_revision: 9, ..cancelled(2) };
-        assert_eq!(lane.take(&compacted), Taken::Heard);
-        assert_eq!(lane.take(&cancelled(2)), Taken::Cancelled);
-        lane.create_again(&mut Rng::new(1, Concern::Workload), 10);
-        assert!(lane.id == 2 || lane.id == 12);
-        let id = lane.id;
-        assert_eq!(lane.take(&reply(id)), Taken::Wrong);
-        assert_eq!(lane.take(&created(id)), Taken::Heard);
+        assert_eq!(watch.take(&compacted), Disposition::Heard);
+        assert_eq!(watch.take(&cancelled(2)), Disposition::Cancelled);
+        watch.create_again(&mut Rng::new(1, Concern::Workload), 10);
+        assert!(watch.id == 2 || watch.id == 12);
+        let id = watch.id;
+        assert_eq!(watch.take(&reply(id)), Disposition::Wrong);
+        assert_eq!(watch.take(&created(id)), Disposition::Heard);
     }
 }

@@ -23,7 +23,7 @@ pub fn compactions(history: &History) -> BTreeSet<i64> {
 }
 
 #[derive(Clone, Default)]
-pub struct Retained(Shared<Inner>);
+pub struct Retention(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -34,8 +34,8 @@ struct Inner {
     checked: u64,
 }
 
-impl Retained {
-    /// The compactions that there may have been.
+impl Retention {
+    /// The revisions of all compactions that any member has logged. Some may never have been committed.
     pub fn bounds(&self) -> BTreeSet<i64> {
         self.0.lock().bounds.clone()
     }
@@ -45,6 +45,7 @@ impl Retained {
         self.0.lock().checked
     }
 
+    /// Finds an automatic compaction that broke the retention.
     /// `log` has all committed entries, and `history` the clients' requests.
     pub fn check(
         &self,
@@ -101,7 +102,7 @@ impl Retained {
 }
 
 observer! {
-    impl Observer for Retained (&mut self, world) {
+    impl Observer for Retention (&mut self, world) {
         Appending { name, bytes, .. } if is_log(name) => { self.appending(bytes, world) }
     }
 }
