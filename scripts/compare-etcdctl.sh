@@ -325,7 +325,6 @@ play() {
   named 'help: lease' "$ctl" lease; named 'help: lease frob' "$ctl" lease frob; c version
   named 'help: options' "$ctl" options; named 'help: check' "$ctl" check; named 'usage: completion' "$ctl" completion
   named 'usage: completion of an unknown shell' "$ctl" completion tcsh; c check perf --load none; c check datascale --load none
-  c check perf --prefix k/; c check datascale --prefix k/
   c user list; c role list; c user add; c user add :pw; c user get; c user get none; c role add; c role add one; c role get one
   c role grant-permission one read; c role grant-permission one what a; c role grant-permission one read a --prefix -w json
   c role grant-permission one readwrite b c; c role get one; c role get one -w json; c role get one -w fields; c role get one -w protobuf
@@ -339,6 +338,8 @@ play() {
   export ETCDCTL_COMMAND_TIMEOUT
   for word in root:pw ann:ann bob:bob; do c user add $word; done
   for key in a b c d; do c put "k/$key" "$key"; done
+  # Both refuse a prefix that has keys.
+  c check perf --prefix k/; c check datascale --prefix k/
   named 'user add --new-user-password' "$ctl" user add eve --new-user-password eve
   named 'user add --no-password' "$ctl" user add cn --no-password; c user add ann:ann; c user add '' ; c user list
   feed 'new\n' user passwd ann --interactive=false; feed 'ann\n' user passwd ann --interactive=false
@@ -411,7 +412,7 @@ play() {
 normalise() { # directory of the outputs, file, name of the command
   local id script=
   # The width of a table depends on its content.
-  [[ $3 != endpoint*table* && $3 != member*table* ]] || script='s/ [0-9.]+(µs|ms|s) / T /; s/ +/ /g; s/-+/-/g;'
+  [[ $3 != endpoint*table* && $3 != member*table* ]] || script='s/ [0-9.]+(µs|ms|s) / T /; s/ +/ /g; s/(-|─)+/-/g;'
   [[ $3 != check* ]] || script='/\r/d;'
   [[ $3 != lease\ timetolive* ]] || script='s/^"TTL" : [0-9]+$/"TTL" : N/;'
   while read -r id; do script+="s/\b$id\b/LEASE/g;"; done < <(cat "$1/leases" 2>/dev/null)
@@ -431,6 +432,7 @@ normalise() { # directory of the outputs, file, name of the command
     s/^("DBSize(InUse)?") : .*/\1 : N/
     s/"(dbSize|dbSizeInUse)":[0-9]+/"\1":N/g
     s/[0-9.]+ (k|M)?B\b/N B/g
+    s/(N B(,| │) )[0-9]+%/\1N%/
     s/127\.0\.0\.1:'"$peer_port"'/PEER/g
     s/^Member +LEASE/Member LEASE/
     s/="(new=[^,"]*),(default=[^"]*)"/="\2,\1"/

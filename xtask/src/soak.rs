@@ -53,8 +53,9 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 /// Number of chains for [`certificates`].
 const CHAINS: u64 = 300_000;
 
-/// The public libraries, and the commit of their last release.
-const LIBRARIES: [&str; 2] = ["detcd-jepsen-like", "detcd-sim-client"];
+/// The public libraries, with the features that add to their interfaces.
+const LIBRARIES: [&[&str]; 2] = [&["detcd-jepsen-like", "--features", "messages"], &["detcd-sim-client"]];
+/// The commit of their last release.
 const RELEASED: &str = "c40028cb";
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
@@ -87,13 +88,14 @@ fn semver(root: &Path) -> Result<(), Failure> {
             "cargo-semver-checks is missing: cargo install --locked cargo-semver-checks",
         ));
     }
-    let mut check = cargo_command(root);
-    // The libraries are built outside the workspace, where `.cargo/config.toml` does not apply.
-    check.env("RUSTFLAGS", "--cfg madsim").env("RUSTDOCFLAGS", "--cfg madsim");
-    check.args(["semver-checks", "--baseline-rev", RELEASED, "--release-type", "minor"]);
-    // The feature `cli` adds nothing to the library.
-    check.args(["--only-explicit-features", "--features", "messages"]);
-    cargo::run(check, &LIBRARIES.map(|library| ["--package", library]).concat())
+    LIBRARIES.into_iter().try_for_each(|library| {
+        let mut check = cargo_command(root);
+        // The libraries are built outside the workspace, where `.cargo/config.toml` does not apply.
+        check.env("RUSTFLAGS", "--cfg madsim").env("RUSTDOCFLAGS", "--cfg madsim");
+        check.args(["semver-checks", "--baseline-rev", RELEASED, "--release-type", "minor"]);
+        check.args(["--only-explicit-features", "--package"]);
+        cargo::run(check, library)
+    })
 }
 
 /// Runs one of [`SCRIPTS`].
