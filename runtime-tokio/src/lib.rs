@@ -10,7 +10,6 @@ pub mod clock;
 pub mod codec;
 pub mod disk;
 pub mod forward_proxy;
-pub mod generated;
 pub mod grpc;
 pub mod http;
 pub mod jwt;

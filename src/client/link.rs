@@ -1,13 +1,13 @@
 //! The services behind one connection.
 
-use detcd_runtime_tokio::generated::etcdserverpb::auth_client::AuthClient;
-use detcd_runtime_tokio::generated::etcdserverpb::cluster_client::ClusterClient;
-use detcd_runtime_tokio::generated::etcdserverpb::kv_client::KvClient;
-use detcd_runtime_tokio::generated::etcdserverpb::lease_client::LeaseClient;
-use detcd_runtime_tokio::generated::etcdserverpb::maintenance_client::MaintenanceClient;
-use detcd_runtime_tokio::generated::etcdserverpb::watch_client::WatchClient;
-use detcd_runtime_tokio::generated::v3electionpb::election_client::ElectionClient;
-use detcd_runtime_tokio::generated::v3lockpb::lock_client::LockClient;
+use detcd_runtime_tokio::grpc::clients::AuthClient;
+use detcd_runtime_tokio::grpc::clients::ClusterClient;
+use detcd_runtime_tokio::grpc::clients::ElectionClient;
+use detcd_runtime_tokio::grpc::clients::KvClient;
+use detcd_runtime_tokio::grpc::clients::LeaseClient;
+use detcd_runtime_tokio::grpc::clients::LockClient;
+use detcd_runtime_tokio::grpc::clients::MaintenanceClient;
+use detcd_runtime_tokio::grpc::clients::WatchClient;
 use tonic::transport::Channel;
 
 /// Makes the gRPC clients of one connection. `response_limit`: the maximum size of a response in bytes.

@@ -10,10 +10,7 @@ use detcd_proto::{
     },
 };
 use detcd_runtime_tokio::{
-    generated::etcdserverpb::{
-        auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
-        lease_client::LeaseClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
-    },
+    grpc::clients::{AuthClient, ClusterClient, KvClient, LeaseClient, MaintenanceClient, WatchClient},
     jwt::{Jwt, Method},
 };
 use std::time::{Duration, SystemTime};

@@ -5,10 +5,7 @@ use detcd_proto::{
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
     v3lockpb::{LockRequest, UnlockRequest},
 };
-use detcd_runtime_tokio::generated::{
-    etcdserverpb::lease_client::LeaseClient, v3electionpb::election_client::ElectionClient,
-    v3lockpb::lock_client::LockClient,
-};
+use detcd_runtime_tokio::grpc::clients::{ElectionClient, LeaseClient, LockClient};
 use std::{
     io::Read as _,
     process::{Child, Command, Stdio},

@@ -8,11 +8,7 @@ use detcd_proto::{
 };
 use detcd_runtime_tokio::{
     codec::Codec,
-    generated::{
-        etcdserverpb::{lease_client::LeaseClient, watch_client::WatchClient},
-        v3electionpb::election_client::ElectionClient,
-        v3lockpb::lock_client::LockClient,
-    },
+    grpc::clients::{ElectionClient, LeaseClient, LockClient, WatchClient},
 };
 use std::{net::TcpListener, time::Duration};
 use tokio::{

@@ -15,13 +15,7 @@ use detcd_proto::{
 };
 use detcd_runtime_tokio::{
     codec::Codec,
-    generated::{
-        etcdserverpb::{
-            cluster_client::ClusterClient, kv_client::KvClient, lease_client::LeaseClient,
-            maintenance_client::MaintenanceClient, watch_client::WatchClient,
-        },
-        healthpb::health_client::HealthClient,
-    },
+    grpc::clients::{ClusterClient, HealthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient},
     threads::Reactors,
 };
 use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};

@@ -3,9 +3,7 @@
 pub mod load;
 
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::generated::etcdserverpb::{
-    kv_client::KvClient, maintenance_client::MaintenanceClient,
-};
+use detcd_runtime_tokio::grpc::clients::{KvClient, MaintenanceClient};
 use std::{
     io::{Read, Write},
     net::TcpStream,
