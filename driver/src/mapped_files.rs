@@ -81,7 +81,8 @@ impl<F: File> MappedFiles<F> {
     pub async fn verify(&self, keyspace: &Keyspace) -> Result<(), String> {
         let mut files = mem::take(&mut *self.lock());
         let mut verified = Ok(());
-        for Mapped { name, file, sums, addresses, .. } in &mut files {
+        // The addresses of a file that is no longer in use can belong to other memory by now.
+        for Mapped { name, file, sums, addresses, .. } in files.iter_mut().filter(|mapped| mapped.is_used()) {
             let blocks = blocks_in_use(addresses, keyspace).into_iter();
             if let Err(why) = verify_blocks(file, sums, blocks).await {
                 verified = Err(format!("{name}: {why}"));
@@ -187,5 +188,17 @@ mod tests {
             drop(store);
             assert!(!files.uses("image"));
         }
+    }
+
+    #[test]
+    fn a_value_at_the_former_address_of_a_file_is_no_part_of_it() {
+        let memory = Bytes::from(vec![7; Sums::BLOCK]);
+        let mut summing = Summing::default();
+        summing.feed(&memory);
+        let files = MappedFiles::default();
+        drop(now(files.map("image", Worn { bytes: memory.clone(), block: 0 }, summing.finish())));
+        let mut store = Store::default();
+        store.begin().put_shared(b"key", &memory.slice(..4000), 0);
+        assert_eq!(now(files.verify(store.keyspace())), Ok(()));
     }
 }
