@@ -177,7 +177,7 @@ impl Build<'_> {
         }
         println!("== build {name} with counters");
         let counts = folder.join("counts");
-        // The server ends by an exit with this cfg: src/server.rs.
+        // The server ends by an exit with this cfg: src/process/signals.rs.
         let flags = [format!("-Cprofile-generate={}", counts.display()), "--cfg=profile_generate".to_owned()];
         let program = self.compile(&folder.join("target"), &flags, stop)?;
 

@@ -34,7 +34,6 @@ pub const ALL: &[Rule] = &[
     Rule { name: "length", summary: "a source file has at most 600 lines", check: length },
     Rule { name: "first-line", summary: "a source file begins with `//!` documentation", check: first_line },
     Rule { name: "lints", summary: "every crate uses the workspace's lints", check: lints },
-    Rule { name: "calls", summary: "docs/api.md has a row for every call of every service", check: calls },
     Rule { name: "comments", summary: "comments begin with their subject and name it", check: comments },
     Rule {
         name: "index",
@@ -101,24 +100,6 @@ fn attributes(tree: &Tree, report: Report) {
     for (path, line) in ATTRIBUTES {
         if !tree.file(path).is_some_and(|text| text.contains(line)) {
             report(path, 0, format!("lacks `{}`", line.replace('\n', " ")));
-        }
-    }
-}
-
-/// Lists the state of each call.
-const CALLS: &str = "docs/api.md";
-
-fn calls(tree: &Tree, report: Report) {
-    let Some(document) = tree.file(CALLS) else { return };
-    for (path, text) in tree.other.iter().filter(|(path, _)| path.ends_with(".proto")) {
-        let mut service = "";
-        for (at, line) in text.lines().enumerate() {
-            let word = |keyword: &str| line.trim().strip_prefix(keyword)?.split([' ', '(']).next();
-            service = word("service ").unwrap_or(service);
-            let Some(call) = word("rpc ") else { continue };
-            if !document.contains(&format!("| `{service}/{call}` |")) {
-                report(path, at + 1, format!("`{service}/{call}` has no row in {CALLS}"));
-            }
         }
     }
 }

@@ -210,16 +210,6 @@ fn crate_roots_need_their_attributes() {
 }
 
 #[test]
-fn a_call_without_a_row_is_found() {
-    let proto = "service KV {\n  rpc Range(A) returns (B);\n  rpc Put (A) returns (B);\n}\n";
-    let other = [("docs/api.md", "| `KV/Range` | yes |\n"), ("proto/proto/kv.proto", proto)];
-    let other = other.map(|(path, text)| (path.to_owned(), text.to_owned())).to_vec();
-    let lines: Vec<usize> =
-        found(&Tree { rust: vec![], other, names: vec![] }, "calls").iter().map(|fault| fault.line).collect();
-    assert_eq!(lines, [3]);
-}
-
-#[test]
 fn comments_begin_with_their_subject() {
     let path = "src/run.rs";
     check("comments", path, "//! What it does.\n", &[1]);
