@@ -19,7 +19,7 @@ impl Clock {
 
 /// A running clock. Only its wall clock can go back; its monotonic clock never does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timepiece {
+pub struct RunningClock {
     /// The reference point: at world time `set_at_ns` the clock showed `shown_ns`.
     set_at_ns: u64,
     shown_ns: u64,
@@ -30,9 +30,9 @@ pub struct Timepiece {
     wall_offset_ns: i64,
 }
 
-impl Timepiece {
-    pub fn new(clock: Clock) -> Timepiece {
-        Timepiece {
+impl RunningClock {
+    pub fn new(clock: Clock) -> RunningClock {
+        RunningClock {
             set_at_ns: 0,
             shown_ns: clock.origin_ns,
             drift_ppm: clock.drift_ppm,
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn a_clock_shows_a_moment_at_its_world_time_and_not_before() {
         for drift_ppm in [-250_000, -333, 0, 7, 1000, 300_001] {
-            let clock = Timepiece::new(Clock { origin_ns: 12_345, drift_ppm, wall_offset_ns: 0 });
+            let clock = RunningClock::new(Clock { origin_ns: 12_345, drift_ppm, wall_offset_ns: 0 });
             for at in [0, 1, 12_345, 12_346, 999_999_937, 3_600_000_000_123] {
                 let wake = clock.world_ns(Moment(at));
                 assert!(clock.read(wake) >= Moment(at), "drift {drift_ppm}, at {at}");
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_clock_never_goes_back() {
         for drift_ppm in [-50_000, 0, 50_000] {
-            let mut clock = Timepiece::new(Clock { origin_ns: 99, drift_ppm, wall_offset_ns: 7 });
+            let mut clock = RunningClock::new(Clock { origin_ns: 99, drift_ppm, wall_offset_ns: 7 });
             let mut shown = clock.read(0);
             for now in 1..400_u64 {
                 let now = now * 1_000_003;
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_frozen_clock_continues_or_catches_up() {
-        let clock = Timepiece::new(Clock { origin_ns: 10, drift_ppm: 500_000, wall_offset_ns: 0 });
+        let clock = RunningClock::new(Clock { origin_ns: 10, drift_ppm: 500_000, wall_offset_ns: 0 });
         for (catches_up, shown) in [(false, 10 + 150), (true, 10 + 1_500)] {
             let mut clock = clock;
             clock.freeze(100);

@@ -1,4 +1,4 @@
-//! Everything that can happen, in two forms: an [`Event`] is a line of the transcript; a [`Happening`] is shown to
+//! Everything that can happen, in two forms: an [`Event`] is a line of the transcript; a [`WorldEvent`] is shown to
 //! observers, who may still prevent it.
 use detcd_core::raft::trace::Step;
 use detcd_proto::raftpb;
@@ -212,7 +212,7 @@ pub fn kind_name(kind: i32) -> &'static str {
 /// Something that a member or its world is about to do. An observer that crashes the member prevents it, except where
 /// the variant says that it is done.
 #[derive(Clone, Copy, Debug)]
-pub enum Happening<'a> {
+pub enum WorldEvent<'a> {
     Booting {
         member: usize,
     },
@@ -308,7 +308,7 @@ pub enum Happening<'a> {
 
 macro_rules! kinds {
     ($($kind:ident)*) => {
-        /// A kind of [`Happening`].
+        /// A kind of [`WorldEvent`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Kind {
             $($kind),*
@@ -318,10 +318,10 @@ macro_rules! kinds {
             pub const ALL: &'static [Kind] = &[$(Kind::$kind),*];
         }
 
-        impl Happening<'_> {
+        impl WorldEvent<'_> {
             pub fn kind(&self) -> Kind {
                 match self {
-                    $(Happening::$kind { .. } => Kind::$kind),*
+                    $(WorldEvent::$kind { .. } => Kind::$kind),*
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! A fuse kills a member in place of its k-th append, sync or message. That covers every point between two effects,
 //! which a crash at a random time hits only by chance.
-use crate::{event::Happening, slot::Slot};
+use crate::{event::WorldEvent, slot::Slot};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,11 +11,11 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub(crate) fn of(what: &Happening<'_>) -> Option<(Slot, Effect)> {
+    pub(crate) fn of(what: &WorldEvent<'_>) -> Option<(Slot, Effect)> {
         match *what {
-            Happening::Appending { member, .. } => Some((member, Effect::Append)),
-            Happening::SyncIssued { member } => Some((member, Effect::Sync)),
-            Happening::Sending { from, .. } => Some((from, Effect::Send)),
+            WorldEvent::Appending { member, .. } => Some((member, Effect::Append)),
+            WorldEvent::SyncIssued { member } => Some((member, Effect::Sync)),
+            WorldEvent::Sending { from, .. } => Some((from, Effect::Send)),
             _ => None,
         }
     }

@@ -38,7 +38,7 @@ pub mod world;
 pub use chance::{Concern, Latency, Rng};
 pub use choices::RecordedChoices;
 pub use engine::{HAS_MADSIM, perform, perform_queued, perform_tasks};
-pub use event::{Event, Happening};
+pub use event::{Event, WorldEvent};
 pub use net::SimNet;
 pub use nodes::{Nodes, client_url, founder, peer_url};
 pub use oneshot::{Receiver, Sender, oneshot};
@@ -46,7 +46,7 @@ pub use panics::{note_panics, panic_text};
 pub use runtime::{Boot, Sim};
 pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};
-pub use world::{Observer, RecordLife, Setup, Violation, World, WorldHandle};
+pub use world::{MakeRecording, Observer, Setup, Violation, World, WorldHandle};
 
 #[doc(hidden)]
 pub use old_names::*;

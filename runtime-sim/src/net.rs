@@ -3,12 +3,12 @@
 //! Messages are encoded when they are sent, for the transcript, but arrive as they are: to decode each one costs much
 //! time. Long streams are in `streams`.
 use crate::{
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     links::Frame,
     mailbox::Mailbox,
     oneshot::oneshot,
     slot::Slot,
-    transcript::Stir,
+    transcript::StableHasher,
     world::{Life, Machine, World, WorldHandle},
 };
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
@@ -52,7 +52,7 @@ impl Net for SimNet {
                 return;
             }
             let Some(to) = world.peer_of(from, MemberId(message.to)) else { return };
-            world.observe(&Happening::Sending { from, to, message: &message });
+            world.observe(&WorldEvent::Sending { from, to, message: &message });
             if world.is_alive(&self.life) {
                 world.send(from, to, message);
             }
@@ -122,15 +122,15 @@ impl SimNet {
     async fn hop(&self, from: Slot, to: Slot, deadline: u64) -> Result<(), CallFailed> {
         let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
         if let Some(at) = arrival {
-            self.handle.nap_until(at.min(deadline)).await;
+            self.handle.sleep_until(at.min(deadline)).await;
             while self.handle.enter(|world| world.links.of(from, to).is_clogged() && world.now() < deadline) {
-                self.handle.nap(HELD_CHECK_NS).await;
+                self.handle.sleep(HELD_CHECK_NS).await;
             }
             if self.handle.enter(|world| world.now() < deadline && !world.links.is_cut(from, to)) {
                 return Ok(());
             }
         }
-        self.handle.nap_until(deadline).await;
+        self.handle.sleep_until(deadline).await;
         Err(CallFailed::Unreachable)
     }
 }
@@ -148,7 +148,7 @@ impl World {
         let now = self.now();
         self.encoded.clear();
         message.encode(&mut self.encoded).expect("a growing buffer has room");
-        let (bytes, sum) = (self.encoded.len() as u64, Stir::of(&self.encoded));
+        let (bytes, sum) = (self.encoded.len() as u64, StableHasher::of(&self.encoded));
         if cfg!(debug_assertions) || sum.is_multiple_of(CHECKED_SHARE) {
             self.check_encoding(&message);
         }
@@ -223,7 +223,7 @@ impl World {
             return self.lose(from, to, "nobody there", "net: message cut off in flight");
         }
         self.delay_ns = None;
-        self.observe(&Happening::Delivering { from, to, message: &frame.message });
+        self.observe(&WorldEvent::Delivering { from, to, message: &frame.message });
         if let Some(delay) = self.delay_ns.take() {
             self.count("net: message late");
             self.after(delay, move |world| world.arrive(from, to, frame));

@@ -41,7 +41,7 @@ impl<T> Sender<T> {
 impl<T> Receiver<T> {
     /// None if nothing was sent by `deadline`, in nanoseconds since the run began.
     pub async fn until(&mut self, handle: &WorldHandle, deadline: u64) -> Option<T> {
-        let mut timeout = handle.nap_until(deadline);
+        let mut timeout = handle.sleep_until(deadline);
         std::future::poll_fn(|cx| {
             {
                 let mut cell = lock(&self.0);

@@ -1,7 +1,7 @@
 //! The driver's `Runtime` for one life of a simulated member.
 use crate::{
     disk::SimDisk,
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     net::SimNet,
     sleep::{Deadline, Sleep},
     slot::Slot,
@@ -117,13 +117,13 @@ impl Runtime for Sim {
     }
 
     async fn hash_password(&self, password: String, cost: u32) -> String {
-        self.handle.nap(HASHING_NS).await;
+        self.handle.sleep(HASHING_NS).await;
         // Not a hash: real ones are slow on purpose.
         format!("sim${cost}${password}")
     }
 
     async fn check_password(&self, password: String, hash: Bytes) -> bool {
-        self.handle.nap(HASHING_NS).await;
+        self.handle.sleep(HASHING_NS).await;
         let of = |hash: &[u8]| hash.splitn(3, |byte| *byte == b'$').nth(2).map(<[u8]>::to_vec);
         of(&hash).is_some_and(|of| of == password.as_bytes())
     }
@@ -154,7 +154,7 @@ impl Runtime for Sim {
             if world.is_alive(&self.life) {
                 let member = self.life.member;
                 world.record(&Event::Note { member, line: &line });
-                world.observe(&Happening::Noted { member, line: &line });
+                world.observe(&WorldEvent::Noted { member, line: &line });
             }
         });
     }
@@ -175,7 +175,7 @@ impl Runtime for Sim {
     fn raft_stepped(&self, steps: &[Step]) {
         self.handle.enter(|world| {
             if world.is_alive(&self.life) {
-                world.observe(&Happening::Stepped { member: self.life.member, steps });
+                world.observe(&WorldEvent::Stepped { member: self.life.member, steps });
             }
         });
     }

@@ -1,10 +1,10 @@
 //! Long streams between members, for snapshots. Pieces travel over the same links as messages. As on a TCP connection,
 //! lost pieces are sent again until the link is cut, one of the two members dies, or the connection is reset.
 use crate::{
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     net::{HELD_CHECK_NS, SimNet},
     slot::Slot,
-    transcript::Stir,
+    transcript::StableHasher,
     world::World,
 };
 use bytes::Bytes;
@@ -46,7 +46,7 @@ impl SimNet {
         let Some(to) = self.handle.enter(|world| {
             let to = world.is_alive(&self.life).then(|| world.peer_of(from, MemberId(message.to)));
             if let Some(Some(to)) = to {
-                world.observe(&Happening::Sending { from, to, message: &message });
+                world.observe(&WorldEvent::Sending { from, to, message: &message });
             }
             to
         }) else {
@@ -64,7 +64,7 @@ impl SimNet {
         let (writer, inbound_body) = pipe(PIECES_MAX);
         let (ack, receiver) = ack();
         let delay = self.handle.enter(|world| {
-            world.observe(&Happening::Delivering { from, to, message: &message });
+            world.observe(&WorldEvent::Delivering { from, to, message: &message });
             world.count("net: stream begun");
             if skipped.bytes > 0 {
                 world.count("net: stream went on where one broke");
@@ -72,7 +72,7 @@ impl SimNet {
             world.delay_ns.take()
         });
         if let Some(delay) = delay {
-            self.handle.nap(delay).await;
+            self.handle.sleep(delay).await;
         }
         self.handle.enter(|world| {
             let inbound = Inbound { message, skipped, body: inbound_body, ack };
@@ -122,7 +122,7 @@ impl SimNet {
     async fn carry(&self, from: Slot, to: Slot, term: u64, index: u64, piece: &[u8]) -> Result<(), Lost> {
         let (begun, resets) = self.handle.enter(|world| {
             let kind = raftpb::MessageType::MsgSnap as i32;
-            let (bytes, sum) = (piece.len() as u64, Stir::of(piece));
+            let (bytes, sum) = (piece.len() as u64, StableHasher::of(piece));
             world.record(&Event::Send { from, to, kind, term, index, bytes, sum });
             let resets = !world.is_calm && world.link_rng.permille(RESET_PERMILLE);
             (world.now(), resets)
@@ -131,11 +131,11 @@ impl SimNet {
         loop {
             let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
             if let Some(at) = arrival {
-                self.handle.nap_until(at).await;
+                self.handle.sleep_until(at).await;
             }
             let is_held = || self.handle.enter(|world| world.links.of(from, to).is_clogged());
             while is_held() {
-                self.handle.nap(HELD_CHECK_NS).await;
+                self.handle.sleep(HELD_CHECK_NS).await;
             }
             let (passed, late) = self.handle.enter(|world| {
                 let passed = arrival.is_some() && !world.links.is_cut(from, to);
@@ -149,7 +149,7 @@ impl SimNet {
                 self.handle.enter(|world| world.stream_broke(from, to, why));
                 return Err(Lost);
             }
-            self.handle.nap(RETRANSMIT_NS).await;
+            self.handle.sleep(RETRANSMIT_NS).await;
         }
     }
 

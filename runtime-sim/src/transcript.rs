@@ -27,7 +27,7 @@ impl Digest {
 
     /// Adds the digest of a seed. The order of joining does not matter.
     pub fn join(self, seed: u64, other: Digest) -> Digest {
-        let mut hash = Stir::default();
+        let mut hash = StableHasher::default();
         hash.write_u64(seed);
         hash.write_u64(other.0 as u64);
         hash.write_u64((other.0 >> 64) as u64);
@@ -55,7 +55,7 @@ pub struct Recorded {
 
 #[derive(Debug, Default)]
 pub struct Transcript {
-    hash: Stir,
+    hash: StableHasher,
     count: u64,
     text: Option<String>,
     events: Option<Vec<Recorded>>,
@@ -69,7 +69,7 @@ pub fn line(at: u64, event: &Event<impl AsRef<str>>) -> String {
 impl Transcript {
     pub fn new(keep: Keep) -> Transcript {
         Transcript {
-            hash: Stir::default(),
+            hash: StableHasher::default(),
             count: 0,
             text: (keep == Keep::Text).then(String::new),
             events: (keep == Keep::Events).then(Vec::new),
@@ -107,18 +107,18 @@ impl Transcript {
 
 /// A fast hash that is equal on every machine: two lanes of multiply and fold. Not for adversarial input.
 #[derive(Clone, Debug)]
-pub struct Stir {
+pub struct StableHasher {
     a: u64,
     b: u64,
 }
 
-impl Default for Stir {
-    fn default() -> Stir {
-        Stir { a: 0x243f_6a88_85a3_08d3, b: 0x1319_8a2e_0370_7344 }
+impl Default for StableHasher {
+    fn default() -> StableHasher {
+        StableHasher { a: 0x243f_6a88_85a3_08d3, b: 0x1319_8a2e_0370_7344 }
     }
 }
 
-impl Stir {
+impl StableHasher {
     fn lane(state: u64, x: u64, key: u64) -> u64 {
         let wide = u128::from(state ^ x) * u128::from(key);
         (wide as u64) ^ ((wide >> 64) as u64) ^ state.rotate_left(29)
@@ -133,16 +133,16 @@ impl Stir {
 
     /// A 64-bit hash, for fields of events.
     pub fn of(bytes: &[u8]) -> u64 {
-        let mut hash = Stir::default();
+        let mut hash = StableHasher::default();
         hash.write(bytes);
         hash.finish()
     }
 }
 
-impl Hasher for Stir {
+impl Hasher for StableHasher {
     fn write_u64(&mut self, x: u64) {
-        self.a = Stir::lane(self.a, x, 0x9e37_79b9_7f4a_7c15);
-        self.b = Stir::lane(self.b, x.rotate_left(32), 0xc2b2_ae3d_27d4_eb4f);
+        self.a = StableHasher::lane(self.a, x, 0x9e37_79b9_7f4a_7c15);
+        self.b = StableHasher::lane(self.b, x.rotate_left(32), 0xc2b2_ae3d_27d4_eb4f);
     }
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
@@ -198,9 +198,9 @@ mod tests {
         assert_eq!(digest, of(&["one", "two"]).0);
         assert_ne!(digest, of(&["two", "one"]).0);
         assert_ne!(digest, of(&["one"]).0);
-        let pinned = Stir::of(b"etcdserver");
-        assert_eq!(pinned, Stir::of(b"etcdserver"));
-        assert_ne!(pinned, Stir::of(b"etcdserves"));
+        let pinned = StableHasher::of(b"etcdserver");
+        assert_eq!(pinned, StableHasher::of(b"etcdserver"));
+        assert_ne!(pinned, StableHasher::of(b"etcdserves"));
     }
 
     #[test]
@@ -209,10 +209,10 @@ mod tests {
         for len in 0..=text.len() {
             let mut padded = text[..len].to_vec();
             padded.resize(len / 8 * 8 + 8, 0);
-            let mut words = Stir::default();
+            let mut words = StableHasher::default();
             padded.as_chunks::<8>().0.iter().for_each(|word| words.write_u64(u64::from_le_bytes(*word)));
             words.write_u64(len as u64);
-            assert_eq!(Stir::of(&text[..len]), words.finish(), "{len} bytes");
+            assert_eq!(StableHasher::of(&text[..len]), words.finish(), "{len} bytes");
         }
     }
 

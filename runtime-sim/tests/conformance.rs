@@ -39,7 +39,7 @@ async fn group(seed: u64, weather: Weather) -> (WorldHandle, Vec<Participant<Sim
         }));
         (0..3).for_each(|slot| world.start(slot));
     });
-    handle.nap(1_000_000).await;
+    handle.sleep(1_000_000).await;
     let mut sims = std::mem::take(&mut *booted.lock().expect("one thread"));
     sims.sort_by_key(Sim::member);
     let participant =

@@ -4,7 +4,7 @@ use detcd_core::{Line, Member, MemberId, Moment, Span};
 use detcd_driver::{Arrival, Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, Versions};
 use detcd_proto::raftpb;
 use detcd_runtime_sim::{
-    Digest, Happening, Keep, Observer, Setup, Sim, World, WorldHandle, clock::Clock, event::Kind,
+    Digest, Keep, Observer, Setup, Sim, World, WorldEvent, WorldHandle, clock::Clock, event::Kind,
     fuse::Effect, links::Weather, observer, perform,
 };
 use std::sync::{Arc, Mutex};
@@ -95,22 +95,22 @@ fn run(seed: u64) -> (Digest, String) {
             world.set_boot(Arc::new(|sim| Box::pin(chatter(sim))));
             (0..3).for_each(|member| world.start(member));
         });
-        handle.nap(100_000_000).await;
+        handle.sleep(100_000_000).await;
         handle.enter(|world| {
             world.crash(0);
             world.lose_power(1);
             world.pause(2);
         });
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         handle.enter(|world| {
             world.start(0);
             world.start(1);
             world.resume(2);
             world.cut(0, 1);
         });
-        handle.nap(100_000_000).await;
+        handle.sleep(100_000_000).await;
         handle.enter(|world| world.mend(0, 1));
-        handle.nap(100_000_000).await;
+        handle.sleep(100_000_000).await;
         let ended = handle.enter(|world| {
             assert_eq!(world.violations(), []);
             assert!(world.counts()["net: message delivered"] > 100);
@@ -145,13 +145,13 @@ fn a_dead_process_has_no_effects() {
             world.set_boot(Arc::new(|sim| Box::pin(chatter(sim))));
             world.start(0);
         });
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         let read = |handle: &WorldHandle| {
             handle.enter(|world| world.disk(0).cached("data").map(|(_, bytes)| bytes.len()).sum::<usize>())
         };
         handle.enter(|world| world.crash(0));
         let before = read(&handle);
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         let after = read(&handle);
         handle.end().await;
         (before, after)
@@ -170,7 +170,7 @@ fn synced_data_survives_power_loss() {
                 world.set_boot(Arc::new(|sim| Box::pin(chatter(sim))));
                 world.start(0);
             });
-            handle.nap(40_000_000 + seed * 777_777).await;
+            handle.sleep(40_000_000 + seed * 777_777).await;
             let durable = |handle: &WorldHandle| {
                 handle.enter(|world| world.disk(0).durable("data").map(|(_, b)| b.to_vec()).next())
             };
@@ -201,12 +201,12 @@ fn a_failed_sync_halts_a_member_and_a_panic_is_a_violation() {
             world.start(0);
             world.start(1);
         });
-        handle.nap(30_000_000).await;
+        handle.sleep(30_000_000).await;
         handle.enter(|world| {
             assert!(world.is_up(0) && !world.is_up(1));
             world.disk_mut(0).knobs.sync_fails_permille = 1000;
         });
-        handle.nap(30_000_000).await;
+        handle.sleep(30_000_000).await;
         let violations = handle.enter(|world| {
             assert!(!world.is_up(0));
             assert_eq!(world.counts()["member: halted"], 1);
@@ -278,7 +278,7 @@ fn slept(course: impl AsyncFnOnce(&WorldHandle) + Send + 'static) -> u64 {
             }));
             world.start(0);
         });
-        handle.nap(10_000_000).await;
+        handle.sleep(10_000_000).await;
         course(&handle).await;
         let woke = asked.until(&handle, 10_000_000_000).await.expect("it wakes");
         handle.end().await;
@@ -300,7 +300,7 @@ fn a_sleeping_task_follows_changes_of_its_clock() {
     assert_eq!(slept(leap), 10);
     let freeze = async |handle: &WorldHandle, catches_up: bool| {
         handle.enter(|world| world.set_clock(0, |clock, now| clock.freeze(now)));
-        handle.nap(300_000_000).await;
+        handle.sleep(300_000_000).await;
         handle.enter(|world| world.set_clock(0, move |clock, now| clock.thaw(now, catches_up)));
     };
     assert_eq!(slept(async move |handle| freeze(handle, false).await), 400);
@@ -327,7 +327,7 @@ fn heard(course: impl AsyncFnOnce(&WorldHandle, &mut Vec<u64>) + Send + 'static)
             world.start(0);
             world.start(1);
         });
-        handle.nap(100_000_000).await;
+        handle.sleep(100_000_000).await;
         let mut counts = Vec::new();
         course(&handle, &mut counts).await;
         handle.end().await;
@@ -349,16 +349,16 @@ fn a_clogged_link_delays_messages_and_loses_none() {
             world.clog(1, 0);
             world.clog(1, 0);
         });
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         counts.push(delivered(handle));
         handle.enter(|world| {
             world.unclog(0, 1);
             world.unclog(1, 0);
         });
-        handle.nap(1_000_000).await;
+        handle.sleep(1_000_000).await;
         counts.push(delivered(handle));
         handle.enter(|world| world.unclog(1, 0));
-        handle.nap(1_000_000).await;
+        handle.sleep(1_000_000).await;
         counts.push(delivered(handle));
     });
     // A member sends about every other millisecond.
@@ -371,13 +371,13 @@ fn a_clogged_link_delays_messages_and_loses_none() {
 fn overheard_messages_are_delivered_again_at_once() {
     let counts = heard(async |handle, counts| {
         handle.enter(|world| world.overhear(0, 1));
-        handle.nap(30_000_000).await;
+        handle.sleep(30_000_000).await;
         counts.push(delivered(handle));
         handle.enter(|world| world.repeat_overheard(0, 1));
-        handle.nap(100_000).await;
+        handle.sleep(100_000).await;
         counts.push(delivered(handle));
         handle.enter(|world| world.repeat_overheard(0, 1));
-        handle.nap(100_000).await;
+        handle.sleep(100_000).await;
         counts.push(delivered(handle));
     });
     assert!(counts[1] - counts[0] >= 12, "{counts:?}");
@@ -391,16 +391,16 @@ fn a_link_with_a_full_window_loses_messages() {
             world.links.of_mut(0, 1).window = 1;
             world.links.of_mut(0, 1).slowness_ns = 5_000_000;
         });
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         handle.enter(|world| {
             let lost = world.counts()["net: buffer full"];
             assert!(lost >= 12, "a few come through: {lost}");
             world.cut_half_open(0, 1);
             world.heal_links();
         });
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         let full = handle.enter(|world| world.counts()["net: buffer full"]);
-        handle.nap(20_000_000).await;
+        handle.sleep(20_000_000).await;
         assert_eq!(handle.enter(|world| world.counts()["net: buffer full"]), full, "healed");
     });
 }
@@ -414,21 +414,21 @@ fn a_fuse_kills_in_place_of_the_effect() {
         let before = syncs(handle);
         // Each sync covers two records. The third of the next syncs does not happen; one more may be in flight.
         handle.enter(|world| world.light_fuse(0, Effect::Sync, 2, false));
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
         assert!(!handle.enter(|world| world.is_up(0)));
         assert!([2 * 16, 3 * 16].contains(&(syncs(handle) - before)));
         handle.enter(|world| {
             world.light_fuse(1, Effect::Send, 0, true);
             world.put_out_fuse(1);
         });
-        handle.nap(10_000_000).await;
+        handle.sleep(10_000_000).await;
         handle.enter(|world| {
             assert!(world.is_up(1));
             assert_eq!(world.counts()["process: died at an effect"], 1);
             world.fail_permanently(1);
             world.start(1);
         });
-        handle.nap(10_000_000).await;
+        handle.sleep(10_000_000).await;
         assert!(!handle.enter(|world| world.is_up(1)), "a permanent failure is permanent");
     });
 }
@@ -459,7 +459,7 @@ impl Observer for WithKinds {
         self.1
     }
 
-    fn happened(&mut self, what: &Happening<'_>, _: &mut World) {
+    fn happened(&mut self, what: &WorldEvent<'_>, _: &mut World) {
         self.2.add(self.0, what.kind());
     }
 }
@@ -477,10 +477,10 @@ fn observers_see_the_kinds_that_they_name() {
             world.add_observer(all);
             world.add_observer(arms);
             world.add_observer(some);
-            world.observe(&Happening::Truncated { member: 0 });
-            world.observe(&Happening::Noted { member: 0, line: "a line" });
-            world.observe(&Happening::Booting { member: 0 });
-            world.observe(&Happening::Compacted { member: 0 });
+            world.observe(&WorldEvent::Truncated { member: 0 });
+            world.observe(&WorldEvent::Noted { member: 0, line: "a line" });
+            world.observe(&WorldEvent::Booting { member: 0 });
+            world.observe(&WorldEvent::Compacted { member: 0 });
         });
         handle.end().await;
     })

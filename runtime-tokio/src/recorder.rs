@@ -51,7 +51,7 @@ struct Shared {
     done: Condvar,
     demand: AtomicU8,
     hides_values: bool,
-    life_min: u64,
+    started_ns_min: u64,
 }
 
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Recorder {
             done: Condvar::new(),
             demand: AtomicU8::new(RECORDS),
             hides_values: settings.hides_values,
-            life_min: files.life_min(),
+            started_ns_min: files.started_ns_min(),
         });
         let mut writer = Writer { shared: shared.clone(), files };
         thread::Builder::new().name(THREAD.to_string()).spawn(move || {
@@ -196,8 +196,8 @@ impl Sink for Port {
         }
     }
 
-    fn life_min(&self) -> u64 {
-        self.0.life_min
+    fn started_ns_min(&self) -> u64 {
+        self.0.started_ns_min
     }
 
     fn demand(&self) -> Demand {

@@ -134,7 +134,7 @@ impl Channel {
             carried.await;
             return Ok(());
         };
-        let reached = unless(carried, network.handle().nap(ns)).await;
+        let reached = unless(carried, network.handle().sleep(ns)).await;
         if reached.is_none() {
             self.disconnected(member);
         }
@@ -153,7 +153,7 @@ impl Channel {
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         let Some(ns) = self.shared.timeout_ns else { return work.await };
-        let late = self.shared.network.handle().nap(ns);
+        let late = self.shared.network.handle().sleep(ns);
         unless(work, late).await.unwrap_or_else(|| Err(Status::cancelled("Timeout expired")))
     }
 
@@ -263,7 +263,7 @@ impl Channel {
                     pipe.end();
                     break;
                 }
-                handle.nap(CHECK_NS).await;
+                handle.sleep(CHECK_NS).await;
             }
             sent.end();
         });

@@ -74,7 +74,7 @@ impl Cluster {
         let handle = self.network.handle();
         let (mut term, mut since) = (None, handle.now());
         while term.is_none() || handle.now() - since < SETTLED_NS {
-            handle.nap(CHECK_NS).await;
+            handle.sleep(CHECK_NS).await;
             let agreed = self.network.agreed_term();
             if agreed != term {
                 (term, since) = (agreed, handle.now());

@@ -164,7 +164,7 @@ pub(crate) async fn inject(faults: Faults, seed: u64, network: Network, journal:
     // Without a pause, faults that take no time would stop the clock.
     let every_ns = u64::try_from(faults.every.as_nanos()).unwrap_or(u64::MAX).clamp(1_000_000, u64::MAX / 4);
     while !faults.kinds.is_empty() {
-        network.handle().nap(rng.between(every_ns / 2, every_ns * 3 / 2)).await;
+        network.handle().sleep(rng.between(every_ns / 2, every_ns * 3 / 2)).await;
         if network.is_calm() {
             return;
         }
@@ -178,7 +178,7 @@ pub(crate) async fn inject(faults: Faults, seed: u64, network: Network, journal:
             journal.note(now, action);
         }
         action.begin(&network);
-        network.handle().nap(lasting_ns).await;
+        network.handle().sleep(lasting_ns).await;
         if network.is_calm() {
             return;
         }

@@ -192,9 +192,9 @@ impl Network {
             let mut state = self.state();
             LATENCY.draw(&mut state.rng)
         };
-        self.0.handle.nap(latency).await;
+        self.0.handle.sleep(latency).await;
         while self.is_cut(client, member) {
-            self.0.handle.nap(HELD_CHECK_NS).await;
+            self.0.handle.sleep(HELD_CHECK_NS).await;
         }
     }
 

@@ -214,7 +214,7 @@ async fn is_ready(network: &Network) -> bool {
         if network.agreed_term().is_some() {
             return true;
         }
-        handle.nap(CHECK_NS).await;
+        handle.sleep(CHECK_NS).await;
     }
     false
 }

@@ -2,7 +2,7 @@
 use crate::support::{Folder, alone};
 use bytes::Bytes;
 use detcd_core::{ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Ticket};
-use detcd_driver::recorder::{self, Group, Player, read_head};
+use detcd_driver::recorder::{self, Group, Replayer, read_head};
 use detcd_proto::etcdserverpb::{
     Compare, InternalRaftRequest, PutRequest, RequestOp, TxnRequest, compare::TargetUnion,
     request_op::Request,
@@ -102,15 +102,15 @@ fn a_recording_is_complete_after_its_end() {
     recorder.finish();
     let files = files(&folder);
     assert_eq!(files.len(), 1);
-    let (mut player, mut turns) = (Player::open(&files[0]).unwrap(), 0);
-    while let Some(turn) = player.next_turn().unwrap() {
-        assert_eq!(player.play(turn).unwrap().differences, []);
+    let (mut replayer, mut turns) = (Replayer::open(&files[0]).unwrap(), 0);
+    while let Some(turn) = replayer.next_turn().unwrap() {
+        assert_eq!(replayer.replay(turn).unwrap().differences, []);
         turns += 1;
     }
-    assert_eq!((turns, player.is_torn()), (100, false));
+    assert_eq!((turns, replayer.is_torn()), (100, false));
     let revision = |replica: &Replica| replica.update().view.keyspace.revision();
-    assert!(revision(player.replica()) > 50);
-    assert_eq!(revision(player.replica()), revision(&member.replica));
+    assert!(revision(replayer.replica()) > 50);
+    assert_eq!(revision(replayer.replica()), revision(&member.replica));
     assert!(!member.put(100, 1), "the recording has ended");
 }
 
@@ -131,9 +131,9 @@ fn old_files_make_room_and_each_can_be_replayed_alone() {
     assert!(files.len() > 1 && bytes as u64 <= BYTES_MAX, "{} files of {bytes} bytes", files.len());
     assert!(read_head(&files[0]).unwrap().0.group > 0, "the first file is gone");
     for file in files {
-        let mut player = Player::new(Group::read(&file).unwrap());
-        while let Some(turn) = player.next_turn().unwrap() {
-            assert_eq!(player.play(turn).unwrap().differences, []);
+        let mut replayer = Replayer::new(Group::read(&file).unwrap());
+        while let Some(turn) = replayer.next_turn().unwrap() {
+            assert_eq!(replayer.replay(turn).unwrap().differences, []);
         }
     }
 }
@@ -174,13 +174,13 @@ fn a_server_is_recorded_with_every_restart() {
     let has = |file: &Bytes, text: &str| file.windows(text.len()).any(|part| part == text.as_bytes());
     for file in &files {
         assert!(has(file, "the key") && !has(file, SECRET));
-        let (mut player, mut turns) = (Player::open(file).unwrap(), 0);
-        while let Some(turn) = player.next_turn().unwrap() {
-            assert_eq!(player.play(turn).unwrap().differences, []);
+        let (mut replayer, mut turns) = (Replayer::open(file).unwrap(), 0);
+        while let Some(turn) = replayer.next_turn().unwrap() {
+            assert_eq!(replayer.replay(turn).unwrap().differences, []);
             turns += 1;
         }
-        assert!(turns > 5 && !player.is_torn());
-        assert!(player.replica().update().view.keyspace.get(b"the key", 0).is_some());
+        assert!(turns > 5 && !replayer.is_torn());
+        assert!(replayer.replica().update().view.keyspace.get(b"the key", 0).is_some());
     }
 }
 

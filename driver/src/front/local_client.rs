@@ -130,10 +130,10 @@ impl<R: Runtime> LocalClient<R> {
             max_create_revision: entry.created - 1,
             ..first_created(&entry.prefix)
         };
-        let look = TxnRequest { success: vec![range_op(own), range_op(before)], ..Default::default() };
+        let read = TxnRequest { success: vec![range_op(own), range_op(before)], ..Default::default() };
         let bugs = self.node.config().bugs;
         loop {
-            let response = self.txn(look.clone()).await?;
+            let response = self.txn(read.clone()).await?;
             let is_lost =
                 ranged(&response.responses, 0).is_none_or(|own| own.create_revision != entry.created);
             if is_lost && !bugs.has(SeededBug::LockWithoutLeaseCheck) {

@@ -28,7 +28,7 @@ pub struct Head {
     pub member: MemberId,
     pub cluster: ClusterId,
     /// The wall clock at the member's start, which names the recording.
-    pub life: u64,
+    pub started_ns: u64,
     /// The number of this group in its recording.
     pub group: u64,
     /// The number of the group's first turn in the recording.
@@ -46,7 +46,7 @@ impl Head {
         self.program.save(to);
         self.member.save(to);
         self.cluster.save(to);
-        for number in [self.life, self.group, self.turn] {
+        for number in [self.started_ns, self.group, self.turn] {
             number.save(to);
         }
         self.now.save(to);
@@ -61,7 +61,7 @@ impl Head {
             program: Saved::load(from)?,
             member: Saved::load(from)?,
             cluster: Saved::load(from)?,
-            life: Saved::load(from)?,
+            started_ns: Saved::load(from)?,
             group: Saved::load(from)?,
             turn: Saved::load(from)?,
             now: Saved::load(from)?,
@@ -102,13 +102,13 @@ const EXTENSION: &str = ".recording";
 impl Head {
     /// The name of the group's file. Names sort by time.
     pub fn file_name(&self) -> String {
-        format!("{:016x}-{:08x}{EXTENSION}", self.life, self.group)
+        format!("{:016x}-{:08x}{EXTENSION}", self.started_ns, self.group)
     }
 }
 
 pub fn is_file_name(name: &str) -> bool {
-    name.strip_suffix(EXTENSION).and_then(|stem| stem.split_once('-')).is_some_and(|(life, group)| {
+    name.strip_suffix(EXTENSION).and_then(|stem| stem.split_once('-')).is_some_and(|(started_ns, group)| {
         let is_hex = |text: &str, len| text.len() == len && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_hex(life, 16) && is_hex(group, 8)
+        is_hex(started_ns, 16) && is_hex(group, 8)
     })
 }

@@ -5,14 +5,14 @@
 //! time is handed over as [`Work`]. If the sink ends the recording, the member goes on without.
 mod format;
 mod memory;
-mod player;
 mod reader;
+mod replayer;
 mod work;
 
 pub use format::{FORMAT, Head, MAGIC, is_file_name};
 pub use memory::{MemorySink, NamedFile};
-pub use player::{Difference, Played, Player, Turn};
 pub use reader::{Group, Reading, Record, Unreadable, read_head};
+pub use replayer::{Difference, ReplayedTurn, Replayer, Turn};
 pub use work::{Work, sum_of};
 
 use detcd_core::{
@@ -31,7 +31,7 @@ pub trait Sink: Send {
     /// Whether the sink takes more records. The recorder asks before every turn.
     fn demand(&self) -> Demand;
     /// The least number for a new recording: the wall clock may have been set back since the last one.
-    fn life_min(&self) -> u64 {
+    fn started_ns_min(&self) -> u64 {
         0
     }
 }
@@ -56,7 +56,7 @@ pub struct Recorder {
     sink: Box<dyn Sink>,
     hider: Option<Arc<Hider>>,
     /// The wall clock at the member's start, which tells its recordings apart.
-    life: u64,
+    started_ns: u64,
     /// The number of the next turn of this recording.
     turn: u64,
     groups: u64,
@@ -65,12 +65,12 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    pub fn new(recording: Recording, life: u64) -> Recorder {
-        let life = life.max(recording.sink.life_min());
+    pub fn new(recording: Recording, started_ns: u64) -> Recorder {
+        let started_ns = started_ns.max(recording.sink.started_ns_min());
         Recorder {
             sink: recording.sink,
             hider: recording.hidden_by.map(|key| Arc::new(Hider::new(key))),
-            life,
+            started_ns,
             turn: 0,
             groups: 0,
             buffer: Vec::new(),
@@ -111,7 +111,7 @@ impl Recorder {
             program: env!("CARGO_PKG_VERSION").to_string(),
             member: config.me.id,
             cluster: config.cluster_id,
-            life: self.life,
+            started_ns: self.started_ns,
             group: self.groups,
             turn: self.turn,
             now,

@@ -1,5 +1,5 @@
 //! Disk faults: what a power loss takes, what a failed sync drops, and the knobs of the nemesis.
-use super::{Content, Inode, NameChange, Platter, SECTOR, Write};
+use super::{Content, DiskContents, Inode, NameChange, SECTOR, Write};
 use crate::chance::{Latency, Rng};
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +94,7 @@ pub struct Loss {
     pub renames: u64,
 }
 
-impl Platter {
+impl DiskContents {
     /// Keeps what was synced. For the rest, chance decides.
     pub fn lose_power(&mut self, rng: &mut Rng) -> Loss {
         let mut loss = Loss::default();

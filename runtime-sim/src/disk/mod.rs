@@ -85,7 +85,7 @@ impl NameChange {
 
 /// The disk of one machine. It outlives the member's process.
 #[derive(Debug, Default)]
-pub struct Platter {
+pub struct DiskContents {
     files: Vec<Content>,
     names: BTreeMap<String, Inode>,
     /// The file that was written last and its name, until a name changes.
@@ -103,7 +103,7 @@ pub struct Platter {
     promised_names: Option<BTreeMap<String, Inode>>,
 }
 
-impl Platter {
+impl DiskContents {
     /// Opens a file, and creates it if there is none.
     pub fn open(&mut self, name: &str) -> Inode {
         if let Some(&inode) = self.names.get(name) {

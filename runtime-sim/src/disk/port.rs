@@ -1,9 +1,9 @@
 //! The driver's `Disk` port. Every operation takes simulated time; those of a dead member never end.
 use super::Inode;
 use crate::{
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     oneshot::oneshot,
-    transcript::Stir,
+    transcript::StableHasher,
     world::{Life, World, WorldHandle},
 };
 use bytes::Bytes;
@@ -43,7 +43,7 @@ impl SimDisk {
         });
         match begun {
             Some((result, until)) => {
-                self.handle.nap_until(until).await;
+                self.handle.sleep_until(until).await;
                 result
             }
             None => pending().await,
@@ -82,7 +82,7 @@ impl Disk for SimDisk {
         let found = self
             .name_operation("rename", to, |world, member| {
                 let found = world.disk_mut(member).rename(from, to);
-                world.observe(&Happening::Renamed { member, name: to });
+                world.observe(&WorldEvent::Renamed { member, name: to });
                 found
             })
             .await;
@@ -93,7 +93,7 @@ impl Disk for SimDisk {
         let found = self
             .name_operation("remove", name, |world, member| {
                 let found = world.disk_mut(member).remove(name);
-                world.observe(&Happening::Removed { member, name });
+                world.observe(&WorldEvent::Removed { member, name });
                 found
             })
             .await;
@@ -117,7 +117,7 @@ impl Disk for SimDisk {
                     } else {
                         world.disk_mut(member).sync_dir(&folder);
                     }
-                    world.observe(&Happening::FolderSynced { member, folder: &folder });
+                    world.observe(&WorldEvent::FolderSynced { member, folder: &folder });
                     sender.send(Ok(()));
                 } else {
                     sender.send(Err(not_found(&folder)));
@@ -168,7 +168,7 @@ impl File for SimFile {
         let (inode, life) = (self.inode, self.disk.life.clone());
         let result = self.disk.operate(|world, member| {
             let name = world.disk_mut(member).written_name(inode);
-            world.observe(&Happening::Appending { member, name: &name, bytes: &bytes });
+            world.observe(&WorldEvent::Appending { member, name: &name, bytes: &bytes });
             if !world.is_alive(&life) {
                 return None;
             }
@@ -176,7 +176,7 @@ impl File for SimFile {
                 member,
                 file: inode,
                 bytes: bytes.len() as u64,
-                sum: Stir::of(&bytes),
+                sum: StableHasher::of(&bytes),
             });
             let until = world.disk_ends(member);
             Some((world.append(member, inode, bytes), until))
@@ -194,7 +194,7 @@ impl File for SimFile {
                 let shortens = len < world.disk(member).len(inode);
                 world.disk_mut(member).truncate(inode, len);
                 if shortens {
-                    world.observe(&Happening::Truncated { member });
+                    world.observe(&WorldEvent::Truncated { member });
                 }
                 world.is_alive(&life).then(|| ((), world.disk_ends(member)))
             })
@@ -207,7 +207,7 @@ impl File for SimFile {
         let (sender, mut done) = oneshot();
         self.disk
             .operate(|world, member| {
-                world.observe(&Happening::SyncIssued { member });
+                world.observe(&WorldEvent::SyncIssued { member });
                 if !world.is_alive(&life) {
                     return None;
                 }

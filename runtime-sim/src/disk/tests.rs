@@ -1,7 +1,7 @@
 use super::*;
 use crate::chance::{Concern, Rng};
 
-fn cached(disk: &Platter, folder: &str) -> Vec<(String, Vec<u8>)> {
+fn cached(disk: &DiskContents, folder: &str) -> Vec<(String, Vec<u8>)> {
     disk.cached(folder).map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).collect()
 }
 
@@ -10,8 +10,8 @@ fn pattern(from: u8, len: usize) -> Bytes {
 }
 
 /// A file of 700 synced and 3,000 unsynced bytes in three appends, its name durable.
-fn half_synced() -> (Platter, Inode, Vec<u8>) {
-    let mut disk = Platter::default();
+fn half_synced() -> (DiskContents, Inode, Vec<u8>) {
+    let mut disk = DiskContents::default();
     let file = disk.open("wal/1");
     disk.sync_dir("wal");
     disk.append(file, pattern(1, 700));
@@ -109,7 +109,7 @@ fn an_unsynced_truncate_may_be_undone() {
 fn a_new_name_is_durable_after_a_sync_of_its_folder() {
     let (mut lost, mut kept) = (0, 0);
     for seed in 0..100 {
-        let mut disk = Platter::default();
+        let mut disk = DiskContents::default();
         let file = disk.open("wal/new");
         disk.append(file, pattern(1, 10));
         disk.appended(file);
@@ -119,7 +119,7 @@ fn a_new_name_is_durable_after_a_sync_of_its_folder() {
             0 => lost += 1,
             _ => kept += 1,
         }
-        let mut disk = Platter::default();
+        let mut disk = DiskContents::default();
         disk.open("wal/new");
         disk.sync_dir("wal");
         disk.lose_power(&mut Rng::new(seed, Concern::Disk));
@@ -132,7 +132,7 @@ fn a_new_name_is_durable_after_a_sync_of_its_folder() {
 fn a_rename_is_atomic() {
     let mut outcomes = [0, 0];
     for seed in 0..200 {
-        let mut disk = Platter::default();
+        let mut disk = DiskContents::default();
         for (name, content) in [("a", &b"old"[..]), ("a.tmp", &b"new"[..])] {
             let file = disk.open(name);
             disk.append(file, Bytes::from_static(content));
@@ -150,7 +150,7 @@ fn a_rename_is_atomic() {
         }
     }
     assert!(outcomes.iter().all(|&n| n > 20), "{outcomes:?}");
-    let mut disk = Platter::default();
+    let mut disk = DiskContents::default();
     assert!(!disk.rename("nothing", "x") && !disk.remove("nothing"));
 }
 
@@ -193,7 +193,7 @@ fn a_crash_loses_at_most_the_append_in_flight() {
 
 #[test]
 fn listings_are_by_folder_and_sorted() {
-    let mut disk = Platter::default();
+    let mut disk = DiskContents::default();
     for name in ["member/wal/2", "member/wal/1", "member/x", "y"] {
         disk.open(name);
     }
@@ -271,12 +271,12 @@ fn only_synced_data_can_be_damaged() {
 
 #[test]
 fn durable_names_include_honestly_synced_ones() {
-    let mut disk = Platter::default();
+    let mut disk = DiskContents::default();
     disk.open("wal/1");
     disk.lie_about_names("wal");
     disk.open("snap/1");
     disk.sync_dir("snap");
-    let durable = |disk: &Platter, folder: &str| {
+    let durable = |disk: &DiskContents, folder: &str| {
         disk.durable(folder).map(|(name, _)| name.to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Disk operations of members: how long they take, and whether they fail.
 use super::Inode;
 use crate::{
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     slot::Slot,
     world::World,
 };
@@ -42,7 +42,7 @@ impl World {
             let name = disk.written_name(file);
             self.record(&Event::Sync { member, file, ok: true });
             self.count("disk: sync lied");
-            self.observe(&Happening::Synced { member, name: &name });
+            self.observe(&WorldEvent::Synced { member, name: &name });
             return Ok(());
         }
         if std::mem::take(&mut disk.knobs.next_sync_fails)
@@ -54,13 +54,13 @@ impl World {
             if self.members[member].disk.has_dropped_pages(file) {
                 self.count("disk: dropped pages stay readable");
             }
-            self.observe(&Happening::SyncFailed { member });
+            self.observe(&WorldEvent::SyncFailed { member });
             return Err(io::Error::other("input/output error"));
         }
         disk.sync(file);
         let name = disk.written_name(file);
         self.record(&Event::Sync { member, file, ok: true });
-        self.observe(&Happening::Synced { member, name: &name });
+        self.observe(&WorldEvent::Synced { member, name: &name });
         Ok(())
     }
 }

@@ -98,12 +98,12 @@ impl WorldHandle {
     }
 
     /// Waits until a time of the world, in nanoseconds.
-    pub fn nap_until(&self, at: u64) -> Sleep {
+    pub fn sleep_until(&self, at: u64) -> Sleep {
         Sleep::new(self.clone(), Deadline::World(at))
     }
 
-    pub fn nap(&self, ns: u64) -> Sleep {
-        self.nap_until(self.now().saturating_add(ns))
+    pub fn sleep(&self, ns: u64) -> Sleep {
+        self.sleep_until(self.now().saturating_add(ns))
     }
 
     /// Cancels a timer. It is dropped outside the lock: a waker may hold the last reference to a task.

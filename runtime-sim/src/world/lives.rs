@@ -1,8 +1,8 @@
 //! Lives of members: how their processes start, pause and die, and which peers they know meanwhile.
 use super::{Deferred, Life, Serve, Slot, Stop, TransferLeadership, World};
 use crate::{
-    clock::Timepiece,
-    event::{Event, Happening},
+    clock::RunningClock,
+    event::{Event, WorldEvent},
     fuse::{Effect, Fuse},
     mailbox::Mailbox,
 };
@@ -77,7 +77,7 @@ impl World {
     pub fn crash(&mut self, member: Slot) {
         if self.end_life(member, false) {
             self.members[member].disk.lose_process(&mut self.disk_rng);
-            self.observe(&Happening::Died { member, power: false });
+            self.observe(&WorldEvent::Died { member, power: false });
         }
     }
 
@@ -98,7 +98,7 @@ impl World {
         self.count_many("disk: truncate forgotten", loss.truncates);
         self.count_many("disk: name lost", loss.names);
         self.count_many("disk: rename lost", loss.renames);
-        self.observe(&Happening::Died { member, power: true });
+        self.observe(&WorldEvent::Died { member, power: true });
     }
 
     /// Asks the member to shut down, which may take for ever.
@@ -155,7 +155,7 @@ impl World {
         }
         self.record(&Event::Halted { member: life.member, why });
         self.count("member: halted");
-        self.observe(&Happening::Halted { member: life.member, why });
+        self.observe(&WorldEvent::Halted { member: life.member, why });
         self.crash(life.member);
     }
 
@@ -236,7 +236,7 @@ impl World {
         machine.life = Some(life.clone());
         self.defer(Deferred::Drop(Box::new(unread)));
         self.record(&Event::Boot { member, life: number });
-        self.observe(&Happening::Booting { member });
+        self.observe(&WorldEvent::Booting { member });
         life
     }
 
@@ -329,12 +329,12 @@ impl World {
         std::mem::replace(&mut self.members[member].peers, peers)
     }
 
-    pub fn clock_of(&self, member: Slot) -> &Timepiece {
+    pub fn clock_of(&self, member: Slot) -> &RunningClock {
         &self.members[member].clock
     }
 
     /// Changes a member's clock, and wakes the tasks that sleep by it.
-    pub fn set_clock(&mut self, member: Slot, change: impl FnOnce(&mut Timepiece, u64)) {
+    pub fn set_clock(&mut self, member: Slot, change: impl FnOnce(&mut RunningClock, u64)) {
         let now = self.now();
         let machine = &mut self.members[member];
         change(&mut machine.clock, now);
@@ -378,7 +378,7 @@ impl World {
         let before = std::mem::take(&mut self.members[member].disk);
         self.members[member].disk.knobs = before.knobs;
         self.record(&Event::Disk { member, what: "wiped", name: "" });
-        self.observe(&Happening::Wiped { member });
+        self.observe(&WorldEvent::Wiped { member });
     }
 
     /// Gives the machine a disk with these files, all of them durable.
@@ -436,7 +436,7 @@ impl World {
         self.members[member].fuse = None;
     }
 
-    pub(super) fn burn_fuse(&mut self, what: &Happening<'_>) {
+    pub(super) fn burn_fuse(&mut self, what: &WorldEvent<'_>) {
         let Some((member, effect)) = Effect::of(what) else { return };
         let Some(fuse) = self.members[member].fuse.as_mut().filter(|fuse| fuse.effect == effect) else {
             return;

@@ -12,11 +12,11 @@ pub use observers::Observer;
 
 use crate::{
     chance::Rng,
-    clock::{Clock, Timepiece},
+    clock::{Clock, RunningClock},
     counters::Counters,
-    disk::Platter,
+    disk::DiskContents,
     engine::Time,
-    event::{Event, Happening},
+    event::{Event, WorldEvent},
     fuse::Fuse,
     links::{Links, Weather},
     mailbox::Mailbox,
@@ -54,7 +54,7 @@ pub type Stop = Arc<dyn Fn() -> Pending<()> + Send + Sync>;
 pub type TransferLeadership = Arc<dyn Fn(MemberId) -> Pending<()> + Send + Sync>;
 
 /// Makes a recorder for a life that begins.
-pub type RecordLife = Arc<dyn Fn(Slot) -> Recording + Send + Sync>;
+pub type MakeRecording = Arc<dyn Fn(Slot) -> Recording + Send + Sync>;
 
 pub struct Setup {
     pub seed: u64,
@@ -98,8 +98,8 @@ pub(crate) struct Machine {
     life: Option<Arc<Life>>,
     lives: u64,
     paused: bool,
-    clock: Timepiece,
-    pub(crate) disk: Platter,
+    clock: RunningClock,
+    pub(crate) disk: DiskContents,
     pub(crate) inbox: Mailbox<Arrival>,
     pub(crate) streams: Mailbox<Inbound>,
     peers: Vec<Slot>,
@@ -128,8 +128,8 @@ impl Machine {
             life: None,
             lives: 0,
             paused: false,
-            clock: Timepiece::new(clock),
-            disk: Platter::default(),
+            clock: RunningClock::new(clock),
+            disk: DiskContents::default(),
             inbox: Mailbox::default(),
             streams: Mailbox::default(),
             peers: Vec::new(),
@@ -202,7 +202,7 @@ pub struct World {
     /// The phase of faults is over: nothing may fail any more.
     pub is_calm: bool,
     /// Members that start from now on are recorded.
-    pub record_life: Option<RecordLife>,
+    pub record_life: Option<MakeRecording>,
     /// Members that start from now on show every step of Raft.
     pub traces_raft: bool,
     /// Violations by other checkers are ignored.
@@ -246,11 +246,11 @@ impl World {
         self.members[member].lives
     }
 
-    pub fn disk(&self, member: Slot) -> &Platter {
+    pub fn disk(&self, member: Slot) -> &DiskContents {
         &self.members[member].disk
     }
 
-    pub fn disk_mut(&mut self, member: Slot) -> &mut Platter {
+    pub fn disk_mut(&mut self, member: Slot) -> &mut DiskContents {
         &mut self.members[member].disk
     }
 
@@ -340,7 +340,7 @@ impl World {
     }
 
     /// Shows observers what is about to happen. They may kill members.
-    pub fn observe(&mut self, what: &Happening<'_>) {
+    pub fn observe(&mut self, what: &WorldEvent<'_>) {
         if self.over {
             return;
         }

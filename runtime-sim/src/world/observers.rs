@@ -1,6 +1,6 @@
 //! Observers see what happens, each the kinds of events that it names.
 use super::World;
-use crate::event::{Happening, Kind};
+use crate::event::{Kind, WorldEvent};
 use std::iter::zip;
 
 /// Sees what happens, in order, and may act at once: invariants, probes and triggered faults. Observers that need only
@@ -11,10 +11,10 @@ pub trait Observer: Send {
         Kind::ALL
     }
 
-    fn happened(&mut self, what: &Happening<'_>, world: &mut World);
+    fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World);
 }
 
-/// Implements [`Observer`] with the arms of a match on [`Happening`]. The observer names the kinds that have an arm, so it
+/// Implements [`Observer`] with the arms of a match on [`WorldEvent`]. The observer names the kinds that have an arm, so it
 /// misses no event that it handles.
 #[macro_export]
 macro_rules! observer {
@@ -26,9 +26,9 @@ macro_rules! observer {
                 &[$($crate::event::Kind::$kind),*]
             }
 
-            fn happened(&mut $this, what: &$crate::Happening<'_>, $world: &mut $crate::World) {
+            fn happened(&mut $this, what: &$crate::WorldEvent<'_>, $world: &mut $crate::World) {
                 match *what {
-                    $($crate::Happening::$kind { $($field)* } $(if $guard)? => $body,)*
+                    $($crate::WorldEvent::$kind { $($field)* } $(if $guard)? => $body,)*
                     _ => {}
                 }
             }
@@ -61,7 +61,7 @@ impl Observers {
         added.all.into_iter().for_each(|observer| self.add(observer));
     }
 
-    pub fn show(&mut self, what: &Happening<'_>, world: &mut World) {
+    pub fn show(&mut self, what: &WorldEvent<'_>, world: &mut World) {
         let Some(places) = self.by_kind.get(what.kind() as usize) else { return };
         for &place in places {
             self.all[place].happened(what, world);

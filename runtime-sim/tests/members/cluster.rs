@@ -5,7 +5,7 @@ use detcd_core::{ClientError, ClusterId, Config, Member, MemberId, Moment, Span}
 use detcd_driver::{Node, start};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{
-    Happening, Keep, Latency, Observer, Sender, Setup, Sim, Slot, World, WorldHandle, clock::Clock,
+    Keep, Latency, Observer, Sender, Setup, Sim, Slot, World, WorldEvent, WorldHandle, clock::Clock,
     disk::Knobs, links::Weather, oneshot, perform,
 };
 use std::{
@@ -45,14 +45,14 @@ struct Said {
 struct Listener(Arc<Mutex<Said>>);
 
 impl Observer for Listener {
-    fn happened(&mut self, what: &Happening<'_>, world: &mut World) {
+    fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World) {
         let mut said = self.0.lock().unwrap();
         match *what {
-            Happening::Noted { member, line } => {
+            WorldEvent::Noted { member, line } => {
                 let (ms, id) = (world.now() / 1_000_000, world.id_of(member));
                 said.lines.push(format!("{ms} {id} {line}"));
             }
-            Happening::Halted { member, why } => said.halted.push((world.id_of(member), why.to_string())),
+            WorldEvent::Halted { member, why } => said.halted.push((world.id_of(member), why.to_string())),
             _ => {}
         }
     }
@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     pub async fn sleep(&self, span: Span) {
-        self.handle.nap(span.as_nanos()).await;
+        self.handle.sleep(span.as_nanos()).await;
     }
 
     /// Waits until this holds.
@@ -171,10 +171,10 @@ impl Cluster {
 
     /// None if there is no answer, as of a dead member.
     async fn answer<T>(&self, ask: impl Future<Output = T>) -> Option<T> {
-        let (mut ask, mut nap) = (pin!(ask), pin!(self.handle.nap(PATIENCE.as_nanos())));
+        let (mut ask, mut timeout) = (pin!(ask), pin!(self.handle.sleep(PATIENCE.as_nanos())));
         poll_fn(|cx| match ask.as_mut().poll(cx) {
             Poll::Ready(answer) => Poll::Ready(Some(answer)),
-            Poll::Pending => nap.as_mut().poll(cx).map(|()| None),
+            Poll::Pending => timeout.as_mut().poll(cx).map(|()| None),
         })
         .await
     }

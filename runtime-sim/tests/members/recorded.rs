@@ -1,9 +1,9 @@
-//! Every life of every test here is recorded, and played again when the test ends: the recording has all that the core
+//! Every member of every test here is recorded, and replayed when the test ends: the recording has all that the core
 //! depends on.
 use crate::cluster::{configs, simulate};
 use bytes::Bytes;
 use detcd_core::Span;
-use detcd_driver::recorder::{Group, MemorySink, NamedFile, Player, Recording, Unreadable, read_head};
+use detcd_driver::recorder::{Group, MemorySink, NamedFile, Recording, Replayer, Unreadable, read_head};
 use detcd_runtime_sim::{Slot, World};
 use std::sync::{Arc, Mutex};
 
@@ -39,20 +39,20 @@ impl Lives {
 fn replay(files: &[NamedFile]) -> u64 {
     let read = |(name, file): &NamedFile| Group::read(&Bytes::copy_from_slice(file)).expect(name);
     let Some((first, rest)) = files.split_first() else { return 0 };
-    let (mut player, mut rest, mut turns) = (Player::new(read(first)), rest.iter(), 0);
+    let (mut replayer, mut rest, mut turns) = (Replayer::new(read(first)), rest.iter(), 0);
     loop {
-        while let Some(turn) = player.next_turn().unwrap() {
+        while let Some(turn) = replayer.next_turn().unwrap() {
             let shown = format!("turn {} at {:?}: {:?}", turn.number, turn.now, turn.inputs);
-            let played = player.play(turn).unwrap();
-            let effects = || played.effects.iter().map(|effect| format!("{effect:?}")).collect::<Vec<_>>();
-            assert_eq!(played.differences, [], "{shown}\n{}", effects().join("\n"));
+            let replayed = replayer.replay(turn).unwrap();
+            let effects = || replayed.effects.iter().map(|effect| format!("{effect:?}")).collect::<Vec<_>>();
+            assert_eq!(replayed.differences, [], "{shown}\n{}", effects().join("\n"));
             turns += 1;
         }
-        assert!(!player.is_torn());
+        assert!(!replayer.is_torn());
         let Some(next) = rest.next() else { return turns };
         let (name, group) = (&next.0, read(next));
-        assert!(player.is_followed_by(&group.head), "{name}");
-        assert_eq!(player.follow(group), None, "before turn {turns}, in {name}");
+        assert!(replayer.is_followed_by(&group.head), "{name}");
+        assert_eq!(replayer.follow(group), None, "before turn {turns}, in {name}");
     }
 }
 
@@ -69,10 +69,10 @@ fn a_recording_ends_where_its_file_does() {
     let (head, _) = read_head(&file).unwrap();
     assert_eq!((head.group, head.turn, head.hides_values), (0, 0, false));
     let turns = |len: usize| -> Result<u32, Unreadable> {
-        let mut player = Player::open(&file.slice(..len))?;
+        let mut replayer = Replayer::open(&file.slice(..len))?;
         let mut turns = 0;
-        while let Some(turn) = player.next_turn().unwrap() {
-            assert_eq!(player.play(turn).unwrap().differences, []);
+        while let Some(turn) = replayer.next_turn().unwrap() {
+            assert_eq!(replayer.replay(turn).unwrap().differences, []);
             turns += 1;
         }
         Ok(turns)
@@ -128,13 +128,13 @@ fn the_recording_of_an_earlier_version_is_read() {
         std::fs::write(FIXTURE, &files[0][0].1).unwrap();
     }
     let file = std::fs::read(FIXTURE).expect("UPDATE=1 writes the file").into();
-    let mut player = Player::open(&file).unwrap();
+    let mut replayer = Replayer::open(&file).unwrap();
     let mut turns = 0;
-    while let Some(turn) = player.next_turn().unwrap() {
-        let differences = player.play(turn).unwrap().differences;
+    while let Some(turn) = replayer.next_turn().unwrap() {
+        let differences = replayer.replay(turn).unwrap().differences;
         assert!(differences.is_empty(), "turn {turns}: {differences:?}");
         turns += 1;
     }
     assert!(turns > 5);
-    assert!(player.replica().update().view.keyspace.get(b"k", 0).is_some());
+    assert!(replayer.replica().update().view.keyspace.get(b"k", 0).is_some());
 }

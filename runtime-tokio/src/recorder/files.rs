@@ -65,10 +65,10 @@ impl Files {
     }
 
     /// The lowest number that this start may use: one more than the number in the name of the newest file.
-    pub fn life_min(&self) -> u64 {
+    pub fn started_ns_min(&self) -> u64 {
         let name = self.finished.back().and_then(|(path, _)| path.file_name()?.to_str());
-        let life = name.and_then(|name| u64::from_str_radix(name.get(..16)?, 16).ok());
-        life.map_or(0, |life| life.saturating_add(1))
+        let started_ns = name.and_then(|name| u64::from_str_radix(name.get(..16)?, 16).ok());
+        started_ns.map_or(0, |started_ns| started_ns.saturating_add(1))
     }
 
     /// Fails before older files are removed for a state that can never fit.

@@ -70,13 +70,13 @@ fn each_member_needs_a_folder_of_its_own() {
 }
 
 #[test]
-fn a_life_comes_after_those_in_the_folder() {
+fn a_start_comes_after_those_in_the_folder() {
     let folder = Folder::new("lives");
     let mut files = folder.open(1000);
-    assert_eq!(files.life_min(), 0);
+    assert_eq!(files.started_ns_min(), 0);
     files.begin(&name(5)).unwrap();
     drop(files);
-    assert_eq!(folder.open(1000).life_min(), 2);
+    assert_eq!(folder.open(1000).started_ns_min(), 2);
 }
 
 #[test]

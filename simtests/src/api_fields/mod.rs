@@ -6,8 +6,8 @@ mod schema;
 
 use self::schema::{Schema, Sent};
 use crate::{
-    world::client::watcher::WatchOptions,
-    world::workload::{Mix, Step, Workload},
+    plan::{mix::Mix, watch::WatchOptions},
+    world::workload::{Step, Workload},
 };
 use detcd_jepsen_like::{
     history::{Outcome, Request, messages},

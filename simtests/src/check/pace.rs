@@ -188,7 +188,7 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
     let (plan, handle) = (pace.plan, pace.cluster.handle());
     let bound = Bound::of(plan, CLIENT_LINK);
     // Earlier messages may still be delayed, and a lost probe is repeated after a heartbeat.
-    handle.nap(plan.weather.latency.tail_ns + plan.disk.sync.tail_ns + 4 * bound.heartbeat_ns).await;
+    handle.sleep(plan.weather.latency.tail_ns + plan.disk.sync.tail_ns + 4 * bound.heartbeat_ns).await;
     let lone = Burst { requests: 1, ..burst };
     let request = |step: usize, number: u64, reads: bool| {
         let key = keys::key(number % plan.keys);
@@ -249,10 +249,10 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
             continue;
         };
         // Entries under way count as well.
-        handle.nap(bound_ns).await;
+        handle.sleep(bound_ns).await;
         let written = committed(pace.cluster).saturating_sub(known_before);
         // A leader that was lost meanwhile shows in the next term.
-        handle.nap(4 * plan.settings.election.as_nanos()).await;
+        handle.sleep(4 * plan.settings.election.as_nanos()).await;
         // Reads wait until the entries before them are applied, and the leader applies what its own disk has.
         let most = if reads { 0 } else { OWN_ENTRIES_MAX + requests };
         if written > most || term != self::term(pace.cluster) {

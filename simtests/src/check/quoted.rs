@@ -1,5 +1,5 @@
 //! Keys and values as text for people.
-use detcd_runtime_sim::transcript::Stir;
+use detcd_runtime_sim::transcript::StableHasher;
 use std::fmt;
 
 /// Longer values are shown by their beginning, their size and a checksum, so that two of them can still be told apart.
@@ -29,7 +29,7 @@ impl fmt::Display for Quoted<'_> {
         if shown.len() == bytes.len() {
             return f.write_str("\"");
         }
-        write!(f, "…\" ({} bytes, sum {:08x})", bytes.len(), Stir::of(bytes) as u32)
+        write!(f, "…\" ({} bytes, sum {:08x})", bytes.len(), StableHasher::of(bytes) as u32)
     }
 }
 

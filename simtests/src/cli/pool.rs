@@ -3,7 +3,7 @@ use crate::{
     report::{SavedRun, Summary, difference},
     run::{self, Choices, Options, Outcome, Verdict},
 };
-use detcd_runtime_sim::transcript::Stir;
+use detcd_runtime_sim::transcript::StableHasher;
 use signal_hook::{
     consts::{SIGINT, SIGTERM},
     flag,
@@ -146,7 +146,7 @@ impl Pool {
 
 /// Whether a seed belongs to this share of all seeds. The answer is the same in every process.
 fn is_chosen(seed: u64, millionths: u32) -> bool {
-    Stir::of(&seed.to_le_bytes()) % 1_000_000 < u64::from(millionths)
+    StableHasher::of(&seed.to_le_bytes()) % 1_000_000 < u64::from(millionths)
 }
 
 #[cfg(test)]

@@ -83,9 +83,9 @@ fn print_head(head: &Head) {
 
 /// Prints the member's state after its last turn, with the inputs and effects of that turn.
 fn print_state(replay: &Replay<'_>) {
-    let Some(player) = &replay.player else { return };
-    print!("{}", recordings::state(replay.summary.at, player.replica()));
-    print_some("given", player.last_inputs().iter().map(recordings::input));
+    let Some(replayer) = &replay.replayer else { return };
+    print!("{}", recordings::state(replay.summary.at, replayer.replica()));
+    print_some("given", replayer.last_inputs().iter().map(recordings::input));
     if let Some(last) = &replay.last {
         print_some("decided", last.effects.iter().filter_map(recordings::effect));
     }

@@ -8,7 +8,7 @@ use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
 
 /// A part that can be left out of a plan. Parts are ordered as in a plan's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum PlanPart {
     /// A client of the workload.
     Client(u32),
     LockClient(usize),
@@ -25,15 +25,15 @@ pub enum Part {
     FinalFault,
 }
 
-impl Part {
+impl PlanPart {
     pub fn is_fault(self) -> bool {
         matches!(
             self,
-            Part::Fault(_)
-                | Part::TriggeredFault(_)
-                | Part::MembershipChange(_)
-                | Part::Leaving(_)
-                | Part::FinalFault
+            PlanPart::Fault(_)
+                | PlanPart::TriggeredFault(_)
+                | PlanPart::MembershipChange(_)
+                | PlanPart::Leaving(_)
+                | PlanPart::FinalFault
         )
     }
 }
@@ -81,47 +81,49 @@ pub const SETTINGS: [Setting; 20] = [
 ];
 
 /// Everything that can be left out of a plan.
-pub fn parts(plan: &Plan) -> Vec<Part> {
-    let mut parts: Vec<Part> =
-        (0..plan.clients).filter(|client| !plan.idle_clients.contains(client)).map(Part::Client).collect();
-    parts.extend((0..plan.lock_clients.len()).map(Part::LockClient));
-    parts.extend(plan.polls_status.then_some(Part::StatusPoller));
-    parts.extend((plan.users > 0).then_some(Part::Users));
-    parts.extend((0..plan.watchers.len()).map(Part::Watcher));
-    parts.extend((0..SETTINGS.len()).map(Part::Setting).filter(|&part| without(plan, &[part]) != *plan));
-    parts.extend((0..plan.faults.len()).map(Part::Fault));
-    parts.extend((0..plan.triggered_faults.len()).map(Part::TriggeredFault));
-    parts.extend((0..plan.membership_changes.len()).map(Part::MembershipChange));
-    parts.extend(plan.permanent.leaving.iter().copied().map(Part::Leaving));
-    parts.extend((plan.permanent.final_fault != FinalFault::None).then_some(Part::FinalFault));
+pub fn parts(plan: &Plan) -> Vec<PlanPart> {
+    let mut parts: Vec<PlanPart> = (0..plan.clients)
+        .filter(|client| !plan.idle_clients.contains(client))
+        .map(PlanPart::Client)
+        .collect();
+    parts.extend((0..plan.lock_clients.len()).map(PlanPart::LockClient));
+    parts.extend(plan.polls_status.then_some(PlanPart::StatusPoller));
+    parts.extend((plan.users > 0).then_some(PlanPart::Users));
+    parts.extend((0..plan.watchers.len()).map(PlanPart::Watcher));
+    parts.extend((0..SETTINGS.len()).map(PlanPart::Setting).filter(|&part| without(plan, &[part]) != *plan));
+    parts.extend((0..plan.faults.len()).map(PlanPart::Fault));
+    parts.extend((0..plan.triggered_faults.len()).map(PlanPart::TriggeredFault));
+    parts.extend((0..plan.membership_changes.len()).map(PlanPart::MembershipChange));
+    parts.extend(plan.permanent.leaving.iter().copied().map(PlanPart::Leaving));
+    parts.extend((plan.permanent.final_fault != FinalFault::None).then_some(PlanPart::FinalFault));
     parts
 }
 
 /// The plan without some of its parts.
-pub fn without(plan: &Plan, left_out: &[Part]) -> Plan {
+pub fn without(plan: &Plan, left_out: &[PlanPart]) -> Plan {
     let mut reduced = plan.clone();
-    let is_kept = |part: Part| !left_out.contains(&part);
+    let is_kept = |part: PlanPart| !left_out.contains(&part);
     for &part in left_out {
         match part {
-            Part::Client(client) => reduced.idle_clients.push(client),
-            Part::StatusPoller => reduced.polls_status = false,
-            Part::Users => reduced.users = 0,
-            Part::Setting(i) => (SETTINGS[i].relax)(&mut reduced),
-            Part::Leaving(slot) => reduced.permanent.leaving.retain(|&other| other != slot),
-            Part::FinalFault => reduced.permanent.final_fault = FinalFault::None,
-            Part::LockClient(_)
-            | Part::Watcher(_)
-            | Part::Fault(_)
-            | Part::TriggeredFault(_)
-            | Part::MembershipChange(_) => {}
+            PlanPart::Client(client) => reduced.idle_clients.push(client),
+            PlanPart::StatusPoller => reduced.polls_status = false,
+            PlanPart::Users => reduced.users = 0,
+            PlanPart::Setting(i) => (SETTINGS[i].relax)(&mut reduced),
+            PlanPart::Leaving(slot) => reduced.permanent.leaving.retain(|&other| other != slot),
+            PlanPart::FinalFault => reduced.permanent.final_fault = FinalFault::None,
+            PlanPart::LockClient(_)
+            | PlanPart::Watcher(_)
+            | PlanPart::Fault(_)
+            | PlanPart::TriggeredFault(_)
+            | PlanPart::MembershipChange(_) => {}
         }
     }
     reduced.idle_clients.sort_unstable();
-    retain(&mut reduced.lock_clients, |i| is_kept(Part::LockClient(i)));
-    retain(&mut reduced.watchers, |i| is_kept(Part::Watcher(i)));
-    retain(&mut reduced.faults, |i| is_kept(Part::Fault(i)));
-    retain(&mut reduced.triggered_faults, |i| is_kept(Part::TriggeredFault(i)));
-    retain(&mut reduced.membership_changes, |i| is_kept(Part::MembershipChange(i)));
+    retain(&mut reduced.lock_clients, |i| is_kept(PlanPart::LockClient(i)));
+    retain(&mut reduced.watchers, |i| is_kept(PlanPart::Watcher(i)));
+    retain(&mut reduced.faults, |i| is_kept(PlanPart::Fault(i)));
+    retain(&mut reduced.triggered_faults, |i| is_kept(PlanPart::TriggeredFault(i)));
+    retain(&mut reduced.membership_changes, |i| is_kept(PlanPart::MembershipChange(i)));
     reduced
 }
 

@@ -5,10 +5,10 @@ use crate::{
     run::recording::{Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text},
 };
 use detcd_core::{Effect, Input, MemberId, Ticket, raft::RoleKind};
-use detcd_driver::recorder::{Played, Player, Turn};
+use detcd_driver::recorder::{ReplayedTurn, Replayer, Turn};
 use detcd_jepsen_like::history::{Operation, Outcome};
 use detcd_proto::{Message as _, raftpb::Message};
-use detcd_runtime_sim::{Event, Recorded, Slot, transcript::Stir};
+use detcd_runtime_sim::{Event, Recorded, Slot, transcript::StableHasher};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The number of last events that are kept. A page with more is slow.
@@ -78,7 +78,7 @@ impl Events {
 
     fn send(&mut self, at: u64, from: Slot, message: &Message) -> (Slot, u64) {
         let (to, bytes) = (self.slots.of(MemberId(message.to)), message.encode_to_vec());
-        let sum = Stir::of(&bytes);
+        let sum = StableHasher::of(&bytes);
         let Message { r#type: kind, term, index, .. } = *message;
         self.add(at, Event::Send { from, to, kind, term, index, bytes: bytes.len() as u64, sum });
         (to, sum)
@@ -148,8 +148,8 @@ impl Events {
     }
 
     /// Notes the Raft status, if it has changed.
-    fn note_status(&mut self, at: u64, member: Slot, player: &Player) {
-        let status = player.replica().status();
+    fn note_status(&mut self, at: u64, member: Slot, replayer: &Replayer) {
+        let status = replayer.replica().status();
         let now = RaftStatus {
             at: at.saturating_sub(self.origin),
             member,
@@ -214,11 +214,11 @@ impl Events {
         }
     }
 
-    /// A life begins, or goes on after a gap in its recording.
-    pub(super) fn on_start(&mut self, player: &Player) {
-        let (head, status) = (player.head(), player.replica().status());
+    /// Called when the member starts, and after a gap in its recording.
+    pub(super) fn on_start(&mut self, replayer: &Replayer) {
+        let (head, status) = (replayer.head(), replayer.replica().status());
         let (at, member) = (head.wall_ns, self.slots.of(head.member));
-        for peer in player.replica().update().view.members.iter() {
+        for peer in replayer.replica().update().view.members.iter() {
             self.slots.of(peer.id);
         }
         let waiting = std::mem::take(&mut self.waiting).into_iter();
@@ -234,11 +234,11 @@ impl Events {
         if status.role != RoleKind::Follower {
             self.note(at, member, format!("Info became {} term={term}", show::role(status.role)));
         }
-        self.note_status(at, member, player);
+        self.note_status(at, member, replayer);
     }
 
-    pub(super) fn on_inputs(&mut self, at: u64, player: &Player, turn: &Turn) {
-        let member = self.slots.of(player.head().member);
+    pub(super) fn on_inputs(&mut self, at: u64, replayer: &Replayer, turn: &Turn) {
+        let member = self.slots.of(replayer.head().member);
         for input in &turn.inputs {
             match input {
                 Input::Receive { from, message } | Input::CheckpointArrived { from, message, .. } => {
@@ -246,7 +246,7 @@ impl Events {
                     let sum = if self.is_alone {
                         self.send(at, from, message).1
                     } else {
-                        Stir::of(&message.encode_to_vec())
+                        StableHasher::of(&message.encode_to_vec())
                     };
                     self.add(at, Event::Deliver { from, to: member, kind: message.r#type, sum });
                 }
@@ -276,14 +276,14 @@ impl Events {
         }
     }
 
-    pub(super) fn on_effects(&mut self, at: u64, player: &Player, played: &Played) {
-        let member = self.slots.of(player.head().member);
-        for effect in played.effects.iter() {
+    pub(super) fn on_effects(&mut self, at: u64, replayer: &Replayer, replayed: &ReplayedTurn) {
+        let member = self.slots.of(replayer.head().member);
+        for effect in replayed.effects.iter() {
             match effect {
                 Effect::Persist { segment, bytes, .. } => {
                     let file = segment.seq as usize;
                     self.segments.insert(member, file);
-                    let (len, sum) = (bytes.len() as u64, Stir::of(bytes));
+                    let (len, sum) = (bytes.len() as u64, StableHasher::of(bytes));
                     self.add(at, Event::Append { member, file, bytes: len, sum });
                 }
                 Effect::Send { message, .. } | Effect::SendCheckpoint { message, .. } => {
@@ -305,6 +305,6 @@ impl Events {
                 Effect::Tokens(_) | Effect::Publish(_) | Effect::Peers { .. } => {}
             }
         }
-        self.note_status(at, member, player);
+        self.note_status(at, member, replayer);
     }
 }

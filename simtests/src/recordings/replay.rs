@@ -1,7 +1,7 @@
 //! Replays the files of one member in their order, up to a moment, the first difference or the end.
 use super::{events::Events, folder::Folder, rules::Rules};
 use detcd_core::Moment;
-use detcd_driver::recorder::{Difference, Head, Played, Player, Turn};
+use detcd_driver::recorder::{Difference, Head, ReplayedTurn, Replayer, Turn};
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -13,7 +13,7 @@ use std::{
 pub enum Stop {
     #[default]
     Never,
-    /// After the turn of this number in the member's last life.
+    /// After the turn of this number since the member's last start.
     Turn(u64),
     /// Before the first turn after this time, in nanoseconds since 1970.
     Time(u64),
@@ -66,7 +66,7 @@ pub struct ReplaySummary {
     pub at: u64,
 }
 
-/// The wall clock at a moment of this life.
+/// The wall clock at a moment since this start of the member.
 fn wall(head: &Head, now: Moment) -> u64 {
     (head.wall_ns + now.0).saturating_sub(head.now.0)
 }
@@ -75,15 +75,15 @@ fn wall(head: &Head, now: Moment) -> u64 {
 pub struct Replay<'a> {
     files: std::slice::Iter<'a, (PathBuf, Head)>,
     stop: Stop,
-    /// The life whose turns [`Stop::Turn`] counts.
-    last_life: Option<u64>,
+    /// The start of the member whose turns [`Stop::Turn`] counts.
+    last_start: Option<u64>,
     /// The member's core; None before the first turn, and after a panic.
-    pub player: Option<Player>,
+    pub replayer: Option<Replayer>,
     turn: Option<(u64, Turn)>,
     /// The results of the last turn.
-    pub last: Option<Played>,
+    pub last: Option<ReplayedTurn>,
     pub summary: ReplaySummary,
-    /// The number of states compared before the current player began.
+    /// The number of states compared before the current replayer began.
     compared_before: u64,
     is_over: bool,
 }
@@ -93,8 +93,8 @@ impl<'a> Replay<'a> {
         Replay {
             files: folder.files.iter(),
             stop,
-            last_life: folder.files.last().map(|(_, head)| head.life),
-            player: None,
+            last_start: folder.files.last().map(|(_, head)| head.started_ns),
+            replayer: None,
             turn: None,
             last: None,
             summary: ReplaySummary::default(),
@@ -111,10 +111,10 @@ impl<'a> Replay<'a> {
     /// The time of the next turn, or none at the end.
     pub fn next_turn(&mut self, observers: &mut Observers<'_>) -> Result<Option<u64>, String> {
         while !self.is_over && self.turn.is_none() {
-            let turn = match &mut self.player {
-                Some(player) => {
-                    let turn = player.next_turn().map_err(|damaged| damaged.to_string())?;
-                    turn.map(|turn| (wall(player.head(), turn.now), turn))
+            let turn = match &mut self.replayer {
+                Some(replayer) => {
+                    let turn = replayer.next_turn().map_err(|damaged| damaged.to_string())?;
+                    turn.map(|turn| (wall(replayer.head(), turn.now), turn))
                 }
                 None => None,
             };
@@ -128,7 +128,7 @@ impl<'a> Replay<'a> {
     }
 
     fn next_file(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
-        let is_torn = self.player.as_ref().is_some_and(Player::is_torn);
+        let is_torn = self.replayer.as_ref().is_some_and(Replayer::is_torn);
         let Some((path, head)) = self.files.next() else {
             self.end(if is_torn { Ending::Torn } else { Ending::Complete });
             return Ok(());
@@ -142,45 +142,49 @@ impl<'a> Replay<'a> {
             return Ok(());
         };
         let turn = group.head.turn;
-        if let Some(player) = self.player.as_mut().filter(|player| player.is_followed_by(&group.head)) {
-            if let Some(difference) = player.follow(group) {
+        if let Some(replayer) = self.replayer.as_mut().filter(|replayer| replayer.is_followed_by(&group.head))
+        {
+            if let Some(difference) = replayer.follow(group) {
                 self.end(Ending::Differs { turn, differences: vec![difference] });
             }
             return Ok(());
         }
-        let is_same_life = self.player.as_ref().is_some_and(|player| player.head().life == head.life);
+        let is_same_life =
+            self.replayer.as_ref().is_some_and(|replayer| replayer.head().started_ns == head.started_ns);
         self.summary.gaps += u64::from(is_same_life);
         self.summary.lives += u64::from(!is_same_life);
         self.compared_before = self.summary.states_compared;
-        let player = self.player.insert(Player::new(group));
-        observers.events.on_start(player);
-        observers.rules.on_start(player);
+        let replayer = self.replayer.insert(Replayer::new(group));
+        observers.events.on_start(replayer);
+        observers.rules.on_start(replayer);
         Ok(())
     }
 
     /// Replays the turn that [`Replay::next_turn`] has found.
     pub fn play_turn(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
-        let (Some((at, turn)), Some(player)) = (self.turn.take(), &mut self.player) else { return Ok(()) };
+        let (Some((at, turn)), Some(replayer)) = (self.turn.take(), &mut self.replayer) else {
+            return Ok(());
+        };
         let number = turn.number;
-        let is_last = self.stop == Stop::Turn(number) && Some(player.head().life) == self.last_life;
-        observers.events.on_inputs(at, player, &turn);
-        observers.rules.on_inputs(player, &turn);
+        let is_last = self.stop == Stop::Turn(number) && Some(replayer.head().started_ns) == self.last_start;
+        observers.events.on_inputs(at, replayer, &turn);
+        observers.rules.on_inputs(replayer, &turn);
         self.summary.turns += 1;
         self.summary.at = at;
-        let played = match catch_unwind(AssertUnwindSafe(|| player.play(turn))) {
-            Ok(played) => played.map_err(|damaged| damaged.to_string())?,
+        let replayed = match catch_unwind(AssertUnwindSafe(|| replayer.replay(turn))) {
+            Ok(replayed) => replayed.map_err(|damaged| damaged.to_string())?,
             Err(panic) => {
-                let is_recorded = !player.has_outputs();
-                self.player = None;
+                let is_recorded = !replayer.has_outputs();
+                self.replayer = None;
                 self.end(Ending::Panics { turn: number, text: panic_text(&*panic), is_recorded });
                 return Ok(());
             }
         };
-        self.summary.states_compared = self.compared_before + player.states_compared();
-        observers.events.on_effects(at, player, &played);
-        observers.rules.on_effects(at, player, &played);
-        let differences = played.differences.clone();
-        self.last = Some(played);
+        self.summary.states_compared = self.compared_before + replayer.states_compared();
+        observers.events.on_effects(at, replayer, &replayed);
+        observers.rules.on_effects(at, replayer, &replayed);
+        let differences = replayed.differences.clone();
+        self.last = Some(replayed);
         if !differences.is_empty() {
             self.end(Ending::Differs { turn: number, differences });
         } else if is_last {

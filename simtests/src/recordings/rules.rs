@@ -1,10 +1,13 @@
 //! The simulator's invariants, checked on the recordings of one or several members. They compare terms and indexes, so
 //! the members' clocks need not agree.
-use crate::check::invariants::{Record, is_of_leader, records, state_fault};
+use crate::{
+    check::invariants::{is_of_leader, state_fault},
+    world::wal::{Record, records},
+};
 use detcd_core::{Effect, Input, MemberId};
-use detcd_driver::recorder::{Played, Player, Turn};
+use detcd_driver::recorder::{ReplayedTurn, Replayer, Turn};
 use detcd_proto::raftpb::{Entry, HardState, Message, MessageType};
-use detcd_runtime_sim::transcript::Stir;
+use detcd_runtime_sim::transcript::StableHasher;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of entries that are remembered for comparison with other members.
@@ -73,15 +76,15 @@ impl Rules {
         self.terms.iter().map(|(term, members)| (*term, self.leaders.get(term).copied(), members))
     }
 
-    /// A life begins, or goes on after a gap in its recording.
-    pub fn on_start(&mut self, player: &Player) {
-        let (head, status) = (player.head(), player.replica().status());
+    /// Called when the member starts, and after a gap in its recording.
+    pub fn on_start(&mut self, replayer: &Replayer) {
+        let (head, status) = (replayer.head(), replayer.replica().status());
 
-        // A life begins with the state that its disk has.
+        // A member starts with the state that its disk has.
         let vote = status.vote.unwrap_or_default().0;
         let state = HardState { term: status.term, vote, commit: status.commit };
         let state = (head.turn == 0).then_some(state);
-        let first = player.replica().entries().next().map_or(status.last_index + 1, |entry| entry.index);
+        let first = replayer.replica().entries().next().map_or(status.last_index + 1, |entry| entry.index);
         let disk = Disk {
             written: state,
             durable: state,
@@ -97,7 +100,7 @@ impl Rules {
         {
             self.report(head.wall_ns, "recovery", format!("{} {fault} after a start", head.member));
         }
-        for entry in player.replica().entries() {
+        for entry in replayer.replica().entries() {
             self.note_term(head.member, entry.term, entry.index);
         }
     }
@@ -113,8 +116,8 @@ impl Rules {
         self.broken.get_or_insert(Violation { rule, text, at });
     }
 
-    pub fn on_inputs(&mut self, player: &Player, turn: &Turn) {
-        let Some(disk) = self.members.get_mut(&player.head().member) else { return };
+    pub fn on_inputs(&mut self, replayer: &Replayer, turn: &Turn) {
+        let Some(disk) = self.members.get_mut(&replayer.head().member) else { return };
         for input in &turn.inputs {
             let Input::Persisted { upto } = input else { continue };
             while let Some(write) = disk.writes.front().filter(|write| write.upto <= *upto) {
@@ -125,10 +128,10 @@ impl Rules {
         }
     }
 
-    pub fn on_effects(&mut self, at: u64, player: &Player, played: &Played) {
-        let member = player.head().member;
-        self.check_commits(at, member, player);
-        for effect in played.effects.iter() {
+    pub fn on_effects(&mut self, at: u64, replayer: &Replayer, replayed: &ReplayedTurn) {
+        let member = replayer.head().member;
+        self.check_commits(at, member, replayer);
+        for effect in replayed.effects.iter() {
             match effect {
                 Effect::Persist { upto, bytes, .. } => self.check_write(at, member, *upto, bytes),
                 Effect::Send { message, .. } | Effect::SendCheckpoint { message, .. } => {
@@ -219,13 +222,13 @@ impl Rules {
     }
 
     /// Compares the entries that the member takes for committed with those of the other members.
-    fn check_commits(&mut self, at: u64, member: MemberId, player: &Player) {
-        let commit = player.replica().status().commit;
+    fn check_commits(&mut self, at: u64, member: MemberId, replayer: &Replayer) {
+        let commit = replayer.replica().status().commit;
         let Some(disk) = self.members.get_mut(&member) else { return };
         disk.commit = commit;
         let from = disk.compared + 1;
         disk.compared = commit.max(disk.compared);
-        for entry in (from..=commit).filter_map(|index| player.replica().entry(index)) {
+        for entry in (from..=commit).filter_map(|index| replayer.replica().entry(index)) {
             let (term, sum) = (entry.term, self.sum(entry));
             let (known_term, known_sum, first) =
                 *self.committed.entry(entry.index).or_insert((term, sum, member));
@@ -245,6 +248,6 @@ impl Rules {
 
     fn sum(&self, entry: &Entry) -> u64 {
         let data = entry.data.as_deref().unwrap_or_default();
-        if self.hides_values { data.len() as u64 } else { Stir::of(data) }
+        if self.hides_values { data.len() as u64 } else { StableHasher::of(data) }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The text of a failure names members, keys, revisions and hashes, and has particulars in brackets. Without these, a
 //! thousand seeds of one bug give the same text.
-use detcd_runtime_sim::transcript::Stir;
+use detcd_runtime_sim::transcript::StableHasher;
 
 /// Maximum number of characters in a shape.
 const SHAPE_MAX: usize = 160;
@@ -37,7 +37,7 @@ pub fn shape(text: &str) -> String {
 }
 
 pub fn fingerprint(checker: &str, shape: &str) -> String {
-    format!("{:08x}", Stir::of(format!("{checker}: {shape}").as_bytes()) as u32)
+    format!("{:08x}", StableHasher::of(format!("{checker}: {shape}").as_bytes()) as u32)
 }
 
 /// The text after the closing bracket.

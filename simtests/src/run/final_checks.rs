@@ -235,7 +235,7 @@ async fn members_are_equal(run: &FinalChecks<'_>) -> Option<Finding> {
             // and not applied its log yet.
             Some(_) => is_sure = checkers::is_settled(cluster),
         }
-        cluster.handle().nap(RECHECK_NS).await;
+        cluster.handle().sleep(RECHECK_NS).await;
     }
     cluster.handle().enter(|world| world.record(&Event::Harness { line: "all members are equal" }));
     None

@@ -326,6 +326,6 @@ fn excuse(verdict: &mut Verdict, world: &mut World) {
 /// Waits for the end of the storm, or for the first violation.
 async fn storm(handle: &WorldHandle, until: u64) {
     while handle.now() < until && handle.enter(|world| world.violations().is_empty()) {
-        handle.nap_until(until.min(handle.now() + 50_000_000)).await;
+        handle.sleep_until(until.min(handle.now() + 50_000_000)).await;
     }
 }

@@ -4,13 +4,13 @@
 //! Removing a fault changes everything after it. So each candidate runs with its own seed and a few others, and one
 //! that fails is kept. The result is run twice more to see whether it is deterministic.
 use crate::{
+    plan::faults::{FinalFault, PermanentFailures},
     plan::{
         Plan,
         origin::Origin,
-        parts::{Part, parts, reduce, without},
+        parts::{PlanPart, parts, reduce, without},
     },
     run::{self, Choices, Options, Outcome, RecordedRun, Verdict, trials::Trials},
-    world::nemesis::{FinalFault, PermanentFailures},
 };
 use detcd_core::Limits;
 use detcd_runtime_sim::Latency;
@@ -105,7 +105,7 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
     fn run(&mut self) {
         // Faults go first: runs without them are shorter, and few failures happen without clients.
         self.trials.use_few_seeds(true);
-        self.leave_out(Part::is_fault);
+        self.leave_out(PlanPart::is_fault);
         self.trials.use_few_seeds(false);
         loop {
             let before = self.best.clone();
@@ -178,11 +178,11 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
     }
 
     /// Leaves out as many as it can of the parts that `is_meant` names.
-    fn leave_out(&mut self, is_meant: impl Fn(Part) -> bool) {
+    fn leave_out(&mut self, is_meant: impl Fn(PlanPart) -> bool) {
         let base = self.best.clone();
-        let all: Vec<Part> = parts(&base).into_iter().filter(|&part| is_meant(part)).collect();
+        let all: Vec<PlanPart> = parts(&base).into_iter().filter(|&part| is_meant(part)).collect();
         reduce(all.clone(), |rest| {
-            let left_out: Vec<Part> = all.iter().filter(|part| !rest.contains(part)).copied().collect();
+            let left_out: Vec<PlanPart> = all.iter().filter(|part| !rest.contains(part)).copied().collect();
             let seed = self.best.seed;
             self.accept(Plan { seed, ..without(&base, &left_out) })
         });

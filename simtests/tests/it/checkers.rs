@@ -13,7 +13,7 @@ use detcd_proto::{
     raftpb::{Entry, HardState, Message, MessageType},
 };
 use detcd_runtime_sim::{
-    Happening, Keep, Setup, Trouble, World, WorldHandle, clock::Clock, links::Weather, perform,
+    Keep, Setup, Violation, World, WorldEvent, WorldHandle, clock::Clock, links::Weather, perform,
 };
 use detcd_simtests::{
     check::checkers::{
@@ -32,7 +32,7 @@ use std::{
 
 /// The invariants that a cluster of three breaks under this schedule.
 fn reported(causes: bool, schedule: impl FnOnce(&mut World) + Send + 'static) -> Vec<String> {
-    let troubles: Vec<Trouble> = perform(1, move || async move {
+    let violations: Vec<Violation> = perform(1, move || async move {
         let members = vec![MemberId(1), MemberId(2), MemberId(3)];
         let clocks = vec![Clock::TRUE; 3];
         let handle = WorldHandle::new(Setup {
@@ -43,22 +43,22 @@ fn reported(causes: bool, schedule: impl FnOnce(&mut World) + Send + 'static) ->
             keep: Keep::Nothing,
             budget: 1,
         });
-        let troubles = handle.enter(|world| {
+        let violations = handle.enter(|world| {
             world.add_observer(OneLeaderPerTerm::default());
             world.add_observer(Durability::new(3, causes));
             schedule(world);
             world.violations().to_vec()
         });
         handle.end().await;
-        troubles
+        violations
     })
     .expect("the course does not panic");
-    troubles.into_iter().map(|trouble| trouble.checker).collect()
+    violations.into_iter().map(|trouble| trouble.checker).collect()
 }
 
 fn sends(world: &mut World, from: usize, to: usize, kind: MessageType, message: Message) {
     let message = Message { r#type: kind.into(), from: from as u64 + 1, to: to as u64 + 1, ..message };
-    world.observe(&Happening::Sending { from, to, message: &message });
+    world.observe(&WorldEvent::Sending { from, to, message: &message });
 }
 
 fn entry(term: u64, index: u64, data: &'static [u8]) -> Entry {
@@ -78,13 +78,13 @@ impl LogWriters {
         self.0[member].save(entries, Some(&state));
         let (_, bytes) = self.0[member].take().expect("something was saved");
         let name = format!("member/wal/{}", SegmentName::default());
-        world.observe(&Happening::Appending { member, name: &name, bytes: &bytes });
+        world.observe(&WorldEvent::Appending { member, name: &name, bytes: &bytes });
     }
 
     fn write(&mut self, world: &mut World, member: usize, entries: &[Entry], state: HardState) {
         self.append(world, member, entries, state);
         let name = format!("member/wal/{}", SegmentName::default());
-        world.observe(&Happening::Synced { member, name: &name });
+        world.observe(&WorldEvent::Synced { member, name: &name });
     }
 }
 

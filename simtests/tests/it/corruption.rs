@@ -32,7 +32,7 @@ fn a_corrupt_member_is_named_by_the_alarm() {
         handle.enter(|world| (0..3).for_each(|slot| world.start(slot)));
         let mut named = Vec::new();
         for number in 0..500 {
-            handle.nap(20_000_000).await;
+            handle.sleep(20_000_000).await;
             let Some((node, _)) = cluster.node(0) else { continue };
             let put =
                 pb::PutRequest { key: "k".into(), value: number.to_string().into(), ..Default::default() };

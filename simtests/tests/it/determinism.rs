@@ -1,6 +1,6 @@
 //! The same seed gives the same transcript: twice in one process, on several threads, and in two processes.
 use detcd_core::SeededBugs;
-use detcd_runtime_sim::transcript::Stir;
+use detcd_runtime_sim::transcript::StableHasher;
 use detcd_simtests::{
     plan::{profile::Profile, token::Engine},
     run::{self, Options, Verdict},
@@ -69,7 +69,7 @@ fn seeds_keep_their_meaning_within_a_version() {
         .filter(|profile| profile.keeps_meaning())
         .flat_map(|profile| (0..64).map(move |seed| profile.plan(seed, SeededBugs::NONE).to_string()))
         .collect();
-    let meaning = format!("m{} {:016x}", Engine::Member.version(), Stir::of(plans.as_bytes()));
+    let meaning = format!("m{} {:016x}", Engine::Member.version(), StableHasher::of(plans.as_bytes()));
     assert_eq!(
         meaning, "m7 5803609768467321",
         "plans are drawn in another way, or printed in another way. If drawn: raise Engine::version in \

@@ -1,7 +1,7 @@
 //! Members of simulated runs are recorded like real ones, and their recordings are replayed.
 use crate::support::{Folder, etcdsim, text};
 use bytes::Bytes;
-use detcd_driver::recorder::{Group, Player};
+use detcd_driver::recorder::{Group, Replayer};
 use detcd_simtests::{
     plan::{profile::Profile, token::Engine},
     run::{self, Options, recording::MemberFile},
@@ -10,22 +10,22 @@ use detcd_simtests::{
 /// Replays the files of one life, which must decide as before. Returns the turns and the compared states.
 fn replay(files: &[&MemberFile]) -> (u64, u64) {
     let read = |file: &MemberFile| Group::read(&Bytes::copy_from_slice(&file.content)).expect(&file.name);
-    let (mut player, mut turns) = (Player::new(read(files[0])), 0);
+    let (mut replayer, mut turns) = (Replayer::new(read(files[0])), 0);
     for index in 0..files.len() {
-        while let Some(turn) = player.next_turn().unwrap() {
+        while let Some(turn) = replayer.next_turn().unwrap() {
             let number = turn.number;
-            let played = player.play(turn).unwrap();
-            assert_eq!(played.differences, [], "turn {number} of {}", files[index].name);
+            let replayed = replayer.replay(turn).unwrap();
+            assert_eq!(replayed.differences, [], "turn {number} of {}", files[index].name);
             turns += 1;
         }
-        assert!(!player.is_torn());
+        assert!(!replayer.is_torn());
         if let Some(next) = files.get(index + 1) {
             let group = read(next);
-            assert!(player.is_followed_by(&group.head));
-            assert_eq!(player.follow(group), None, "before {}", next.name);
+            assert!(replayer.is_followed_by(&group.head));
+            assert_eq!(replayer.follow(group), None, "before {}", next.name);
         }
     }
-    (turns, player.states_compared())
+    (turns, replayer.states_compared())
 }
 
 const PROFILES: [Profile; 6] =

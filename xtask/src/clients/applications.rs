@@ -131,10 +131,10 @@ fn build(root: &Path, target: &Path, application: &Application) -> Result<Comman
         return Err(Failure::new(format!("this machine has no {tool}")));
     }
     // The clients of the same language have the same packages.
-    let home = target.join("clients").join(language.name());
-    std::fs::create_dir_all(&home)?;
+    let output = target.join("clients").join(language.name());
+    std::fs::create_dir_all(&output)?;
     let file = root.join("tests/applications").join(application.file);
-    language.build(&file, &root.join("tests/clients").join(language.name()), &home)
+    language.build(&file, &root.join("tests/clients").join(language.name()), &output)
 }
 
 /// The runs of one program.

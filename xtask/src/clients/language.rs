@@ -52,17 +52,17 @@ impl Language {
         needs.iter().find(|(_, command)| !answers(command)).map(|(tool, _)| *tool)
     }
 
-    /// Builds the program `file` with the packages of the clients in `source`, with all output in `home`.
-    pub fn build(self, file: &Path, source: &Path, home: &Path) -> Result<Command, Failure> {
-        let log = home.join("build.log");
+    /// Builds the program `file` with the packages of the clients in `source`, and writes only below `output`.
+    pub fn build(self, file: &Path, source: &Path, output: &Path) -> Result<Command, Failure> {
+        let log = output.join("build.log");
         let binary = |folder: &Path| folder.join(file.file_stem().unwrap_or_default());
         match self {
-            Language::Go => go_program(source, file, binary(home), &log),
-            Language::Python => Ok(python_program(file, &python_packages(source, home, &log)?)),
+            Language::Go => go_program(source, file, binary(output), &log),
+            Language::Python => Ok(python_program(file, &python_packages(source, output, &log)?)),
             Language::Rust => {
                 // Cargo.toml lists the file as another binary.
-                rust(source, home, &log)?;
-                Ok(Command::new(binary(&home.join("debug"))))
+                rust(source, output, &log)?;
+                Ok(Command::new(binary(&output.join("debug"))))
             }
             Language::Node | Language::Java => {
                 Err(Failure::new(format!("a single file for {} cannot be built", self.name())))
@@ -70,15 +70,15 @@ impl Language {
         }
     }
 
-    /// Fetches and builds the programs in `source`, with all output in `home`.
-    pub fn prepare(self, source: &Path, home: &Path) -> Result<Vec<Program>, Failure> {
-        let log = home.join("build.log");
+    /// Fetches and builds the programs in `source`, and writes only below `output`.
+    pub fn prepare(self, source: &Path, output: &Path) -> Result<Vec<Program>, Failure> {
+        let log = output.join("build.log");
         match self {
-            Language::Go => go(source, home, &log),
-            Language::Python => python(source, home, &log),
-            Language::Node => node(source, home, &log),
-            Language::Rust => rust(source, home, &log),
-            Language::Java => java(source, home, &log),
+            Language::Go => go(source, output, &log),
+            Language::Python => python(source, output, &log),
+            Language::Node => node(source, output, &log),
+            Language::Rust => rust(source, output, &log),
+            Language::Java => java(source, output, &log),
         }
     }
 }
@@ -89,11 +89,11 @@ fn answers(command: &[&str]) -> bool {
     quiet.is_ok_and(|status| status.success())
 }
 
-fn go(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
+fn go(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
     // Each version of the client needs its own Go module.
     let programs = [("go", "."), ("go-3.5.0", "v3.5.0"), ("go-3.4", "v3.4")];
     let build = |(client, folder)| {
-        let command = go_program(&source.join(folder), Path::new("."), home.join(client), log)?;
+        let command = go_program(&source.join(folder), Path::new("."), output.join(client), log)?;
         Ok(Program { client, command })
     };
     programs.into_iter().map(build).collect()
@@ -111,8 +111,8 @@ fn go_program(module: &Path, package: &Path, binary: PathBuf, log: &Path) -> Res
     Ok(Command::new(binary))
 }
 
-fn python(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
-    let packages = python_packages(source, home, log)?;
+fn python(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
+    let packages = python_packages(source, output, log)?;
     let program = |client, file| Program { client, command: python_program(&source.join(file), &packages) };
     Ok(vec![
         program("python-etcd3", "etcd3_client.py"),
@@ -122,9 +122,9 @@ fn python(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failur
 }
 
 /// Installs the packages of the clients, and returns their folder.
-fn python_packages(source: &Path, home: &Path, log: &Path) -> Result<PathBuf, Failure> {
-    let packages = home.join("packages");
-    once(source, "requirements.txt", home, &packages, || {
+fn python_packages(source: &Path, output: &Path, log: &Path) -> Result<PathBuf, Failure> {
+    let packages = output.join("packages");
+    once(source, "requirements.txt", output, &packages, || {
         let mut install = Command::new("python3");
         install
             .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps", "--target"])
@@ -143,44 +143,44 @@ fn python_program(file: &Path, packages: &Path) -> Command {
     command
 }
 
-fn node(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
+fn node(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
     // Node searches for packages next to the program, so the program is copied there.
     let mut sources: Vec<PathBuf> =
         std::fs::read_dir(source)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
     sources.sort();
     for path in sources.iter().filter(|path| path.is_file()) {
-        std::fs::copy(path, home.join(path.file_name().expect("an entry of a folder has a name")))?;
+        std::fs::copy(path, output.join(path.file_name().expect("an entry of a folder has a name")))?;
     }
-    once(source, "package-lock.json", home, &home.join("node_modules"), || {
+    once(source, "package-lock.json", output, &output.join("node_modules"), || {
         let mut install = Command::new("npm");
-        install.current_dir(home).args(["ci", "--no-audit", "--no-fund", "--ignore-scripts"]);
+        install.current_dir(output).args(["ci", "--no-audit", "--no-fund", "--ignore-scripts"]);
         process::step(&mut install, log, PREPARE_MAX)
     })?;
     let mut command = Command::new("node");
-    command.arg(home.join("client.js"));
+    command.arg(output.join("client.js"));
     Ok(vec![Program { client: "node", command }])
 }
 
-fn rust(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
+fn rust(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
     let build = |package: &str| {
         let mut build = cargo_command(source);
-        build.args(["build", "--locked", "--package", package, "--target-dir"]).arg(home);
+        build.args(["build", "--locked", "--package", package, "--target-dir"]).arg(output);
         build
     };
     process::step(&mut build("protoc"), log, PREPARE_MAX)?;
-    let protoc = Command::new(home.join("debug/protoc")).output()?;
+    let protoc = Command::new(output.join("debug/protoc")).output()?;
     let path = String::from_utf8_lossy(&protoc.stdout).into_owned();
     process::step(build("rust-client").env("PROTOC", path.trim()), log, PREPARE_MAX)?;
-    Ok(vec![Program { client: "rust", command: Command::new(home.join("debug/rust-client")) }])
+    Ok(vec![Program { client: "rust", command: Command::new(output.join("debug/rust-client")) }])
 }
 
-fn java(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
+fn java(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure> {
     let mut build = Command::new("mvn");
     build.args(["--batch-mode", "--quiet", "--file"]).arg(source.join("pom.xml"));
-    build.arg(format!("-Dmade={}", home.display())).arg("compile");
+    build.arg(format!("-Dmade={}", output.display())).arg("compile");
     process::step(&mut build, log, PREPARE_MAX)?;
     let mut command = Command::new("java");
-    command.arg("-cp").arg(format!("{0}/classes:{0}/libraries/*", home.display())).arg("clients.Main");
+    command.arg("-cp").arg(format!("{0}/classes:{0}/libraries/*", output.display())).arg("clients.Main");
     Ok(vec![Program { client: "java", command }])
 }
 
@@ -188,14 +188,14 @@ fn java(source: &Path, home: &Path, log: &Path) -> Result<Vec<Program>, Failure>
 fn once(
     source: &Path,
     list: &str,
-    home: &Path,
+    output: &Path,
     folder: &Path,
     install: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let wanted = std::fs::read(source.join(list))?;
     let mut name = OsString::from("installed-");
     name.push(list);
-    let mark = home.join(name);
+    let mark = output.join(name);
     if std::fs::read(&mark).is_ok_and(|installed| installed == wanted) {
         return Ok(());
     }

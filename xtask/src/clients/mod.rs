@@ -75,9 +75,9 @@ pub struct Options {
 /// Builds the programs that CI runs after its steps. A failure shows then.
 pub fn build_for_ci(root: &Path) {
     let language = Language::Go;
-    let home = target_dir(root).join("clients").join(language.name());
-    if language.missing_tool().is_none() && std::fs::create_dir_all(&home).is_ok() {
-        language.prepare(&root.join("tests/clients").join(language.name()), &home).ok();
+    let output = target_dir(root).join("clients").join(language.name());
+    if language.missing_tool().is_none() && std::fs::create_dir_all(&output).is_ok() {
+        language.prepare(&root.join("tests/clients").join(language.name()), &output).ok();
     }
 }
 
@@ -97,10 +97,10 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
             report.missing(*language, &format!("this machine has no {tool}"), options.allow_missing);
             continue;
         }
-        let home = scratch.join(language.name());
-        std::fs::create_dir_all(&home)?;
+        let output = scratch.join(language.name());
+        std::fs::create_dir_all(&output)?;
         println!("{}: building", language.name());
-        match language.prepare(&root.join("tests/clients").join(language.name()), &home) {
+        match language.prepare(&root.join("tests/clients").join(language.name()), &output) {
             Ok(programs) => {
                 for program in programs {
                     let client = program.client;

@@ -11,7 +11,11 @@ enum Order {
 }
 
 /// The source folders of crates, and the order of their rooms.
-const CRATES: &[(&str, Order)] = &[("core/src/", Order::Forbidden(CORE)), ("src/", Order::Layers(PROGRAMS))];
+const CRATES: &[(&str, Order)] = &[
+    ("core/src/", Order::Forbidden(CORE)),
+    ("src/", Order::Layers(PROGRAMS)),
+    ("simtests/src/", Order::Layers(SIMULATOR)),
+];
 
 const CORE: &[(&str, &[&str])] = &[
     ("raft", &["replica", "state", "store", "command", "query", "watch", "lease", "auth"]),
@@ -31,6 +35,17 @@ const PROGRAMS: &[&[&str]] = &[
     &["client", "config", "data_dir"],
     &["discovery", "proxy"],
     &["ctl", "server"],
+];
+
+/// The order of the data. `api_fields` is a test.
+const SIMULATOR: &[&[&str]] = &[
+    &["plan"],
+    &["world"],
+    &["check"],
+    &["run"],
+    &["report"],
+    &["recordings", "search"],
+    &["api_fields", "cli", "old_names"],
 ];
 
 /// The crate's root and its programs, which stand above all rooms.

@@ -113,7 +113,7 @@ impl Planner<'_> {
     fn make_parents(&mut self, path: &Path) -> Result<(), PlanError> {
         let mut is_new = false;
         for above in path.above() {
-            match tree::look(self.keyspace, &above).filter(|_| !is_new) {
+            match tree::node_at(self.keyspace, &above).filter(|_| !is_new) {
                 Some(node) if node.is_dir() => self.guards.is_dir(&above),
                 Some(_) => return Err(self.refused(Kind::NotDir, above.text()).into()),
                 None => {

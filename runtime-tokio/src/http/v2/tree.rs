@@ -7,7 +7,7 @@ use super::{
 };
 use detcd_core::store::{Keyspace, Record};
 
-pub fn look(keyspace: &Keyspace, path: &Path) -> Option<Node> {
+pub fn node_at(keyspace: &Keyspace, path: &Path) -> Option<Node> {
     keyspace.get(&path.key(), 0).map(|record| Node::of_record(path.clone(), record))
 }
 
@@ -18,12 +18,12 @@ pub fn find(keyspace: &Keyspace, path: &Path) -> Result<Node, Error> {
     }
     let missing = |path: &Path| Error::new(Kind::KeyNotFound, path.text(), keyspace.revision());
     for above in path.above() {
-        let node = look(keyspace, &above).ok_or_else(|| missing(&above))?;
+        let node = node_at(keyspace, &above).ok_or_else(|| missing(&above))?;
         if !node.is_dir() {
             return Err(Error::new(Kind::NotDir, above.text(), keyspace.revision()));
         }
     }
-    look(keyspace, path).ok_or_else(|| missing(path))
+    node_at(keyspace, path).ok_or_else(|| missing(path))
 }
 
 /// The topmost missing directory above a record. If there is one, the record is a remnant.

@@ -27,7 +27,7 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
                     slot + 1
                 ));
             }
-            handle.nap(20_000_000).await;
+            handle.sleep(20_000_000).await;
         }
     }
     None

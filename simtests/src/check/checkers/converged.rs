@@ -14,7 +14,7 @@ pub async fn converge(cluster: &Cluster, deadline: u64) -> Option<String> {
         if cluster.handle().now() >= deadline || cluster.has_violation() {
             return Some(obstacle);
         }
-        cluster.handle().nap(20_000_000).await;
+        cluster.handle().sleep(20_000_000).await;
     }
 }
 

@@ -481,7 +481,7 @@ pub async fn await_expiry(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) 
         if updates.iter().all(|(_, update)| update.view.leases.is_empty()) {
             return None;
         }
-        handle.nap(50_000_000).await;
+        handle.sleep(50_000_000).await;
     }
     None
 }

@@ -76,7 +76,7 @@ impl ModelComparison {
     /// Collects states until the end of the storm, of one member at a time.
     pub async fn collect(self, cluster: Cluster, storm_ns: u64, stopped: impl Fn() -> bool) {
         for slot in (0..cluster.len()).cycle() {
-            cluster.handle().nap(storm_ns / SAMPLES).await;
+            cluster.handle().sleep(storm_ns / SAMPLES).await;
             if stopped() {
                 break;
             }

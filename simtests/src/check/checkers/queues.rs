@@ -75,7 +75,7 @@ impl Queues {
                     );
                 }
             });
-            handle.nap(EVERY_NS).await;
+            handle.sleep(EVERY_NS).await;
         }
     }
 }

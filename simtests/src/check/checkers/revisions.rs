@@ -17,7 +17,7 @@ use detcd_jepsen_like::history::{
     Change, Event, KeyValue, Outcome, RangeRequest, RangeResponse, Request, Response, messages::key_value,
 };
 use detcd_proto::etcdserverpb::AlarmMember;
-use detcd_runtime_sim::{Slot, transcript::Stir};
+use detcd_runtime_sim::{Slot, transcript::StableHasher};
 use std::{collections::BTreeMap, hash::Hasher, sync::Arc};
 
 /// The client number of these reads in the history.
@@ -113,11 +113,11 @@ impl Inner {
         let newest = self.newest;
         let records = Arc::make_mut(&mut self.records);
         // The sums are in the order of revisions, as the changes are.
-        let mut sums: Vec<(i64, Stir)> = Vec::new();
+        let mut sums: Vec<(i64, StableHasher)> = Vec::new();
         for record in keyspace.changes(from.max(compacted + 1)) {
             let at = record.mod_revision();
             if sums.last().is_none_or(|(last, _)| *last != at) {
-                sums.push((at, Stir::default()));
+                sums.push((at, StableHasher::default()));
             }
             let Some((_, sum)) = sums.last_mut() else { continue };
             sum.write_i64(record.sub());

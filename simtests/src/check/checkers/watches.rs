@@ -49,7 +49,7 @@ pub async fn await_watchers(
                 let next = history.next_revision();
                 return Some(format!("watcher {number} waits for revision {next}, and {revision} was made"));
             }
-            handle.nap(20_000_000).await;
+            handle.sleep(20_000_000).await;
         }
         handle.enter(|world| world.count_many("client: event heard", history.events()));
         if let Err(text) = check(history, &made, &compactions()) {

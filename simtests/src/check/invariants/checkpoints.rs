@@ -6,7 +6,7 @@ use detcd_core::{
     checkpoint::snap,
     wal::{Replayed, Start},
 };
-use detcd_runtime_sim::{Slot, World, disk::Platter, observer};
+use detcd_runtime_sim::{Slot, World, disk::DiskContents, observer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The checkpoints that must be there before the log that leads to the older one may go.
@@ -83,7 +83,7 @@ impl Checkpoints {
     }
 
     /// The checkpoints that the member can start from with this log, if they do not suffice.
-    fn too_few_starts(&self, member: Slot, log: &Replayed, disk: &Platter) -> Option<Vec<u64>> {
+    fn too_few_starts(&self, member: Slot, log: &Replayed, disk: &DiskContents) -> Option<Vec<u64>> {
         if log.check(Start::default()).is_ok() {
             return None;
         }

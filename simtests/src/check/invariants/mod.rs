@@ -14,7 +14,6 @@ mod log;
 mod lost_tail;
 mod unsynced;
 
-pub(crate) use crate::world::wal::{Record, records};
 pub use canary::Canary;
 pub use checkpoints::Checkpoints;
 pub use corruption::NoCorruption;

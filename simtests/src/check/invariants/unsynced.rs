@@ -1,10 +1,10 @@
 //! The part of a member's log that its disk does not have yet, for the texts of violations.
 use crate::world::wal::FOLDER;
-use detcd_runtime_sim::disk::Platter;
+use detcd_runtime_sim::disk::DiskContents;
 use std::collections::BTreeMap;
 
 /// Returns `(not synced: the name 1.wal, 120 bytes of 2.wal)`, or `(no write waits for a sync)`.
-pub fn unsynced(disk: &Platter) -> String {
+pub fn unsynced(disk: &DiskContents) -> String {
     let durable: BTreeMap<&str, usize> =
         disk.durable(FOLDER).map(|(name, bytes)| (name, bytes.len())).collect();
     let short = |name: &str| name.rsplit('/').next().unwrap_or_default().to_owned();
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn unsynced_names_and_bytes_are_listed() {
-        let mut disk = Platter::default();
+        let mut disk = DiskContents::default();
         assert_eq!(unsynced(&disk), "(no write waits for a sync)");
         let file = disk.open(&format!("{FOLDER}/1.wal"));
         assert_eq!(unsynced(&disk), "(not synced: the name 1.wal)");

@@ -7,7 +7,7 @@ use detcd_proto::{
     raftpb::{Entry, Message, MessageType},
 };
 use detcd_runtime_sim::{
-    Happening, Keep, Setup, World, WorldHandle, clock::Clock, links::Weather, perform_queued,
+    Keep, Setup, World, WorldEvent, WorldHandle, clock::Clock, links::Weather, perform_queued,
 };
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ fn counts(
         let handle = WorldHandle::new(Setup { seed: 1, members, clocks, weather, keep, budget: 1 });
         handle.enter(|world| world.add_observer(Triggers::new(vec![fault], 3)));
         handle.enter(script);
-        handle.nap(later_ns).await;
+        handle.sleep(later_ns).await;
         let counts = handle.enter(|world| {
             then(world);
             world.counts().keys().copied().collect()
@@ -52,12 +52,12 @@ fn sample() -> TriggeredFault {
 
 fn solicit(world: &mut World, to: usize) {
     let message = Message { r#type: MessageType::MsgVote.into(), ..Message::default() };
-    world.observe(&Happening::Delivering { from: 2, to, message: &message });
+    world.observe(&WorldEvent::Delivering { from: 2, to, message: &message });
 }
 
 #[test]
 fn the_second_step_needs_its_moment_in_time_and_at_the_same_member() {
-    let begin = |world: &mut World| world.observe(&Happening::Compacted { member: 1 });
+    let begin = |world: &mut World| world.observe(&WorldEvent::Compacted { member: 1 });
     let acted = "aimed twice: soon after a compaction";
     assert!(counts(sample(), begin, 9 * MS, |world| solicit(world, 1)).contains(&acted));
     assert!(!counts(sample(), begin, 11 * MS, |world| solicit(world, 1)).contains(&acted), "too late");
@@ -72,14 +72,14 @@ fn note(world: &mut World, index: u64, id: i64, remaining_ttl: i64) {
     let request = InternalRaftRequest { lease_checkpoint, ..InternalRaftRequest::default() };
     let entries = vec![Entry { index, data: Some(request.encode_to_vec().into()), ..Entry::default() }];
     let message = Message { r#type: MessageType::MsgApp.into(), term: 1, entries, ..Message::default() };
-    world.observe(&Happening::Sending { from: 0, to: 1, message: &message });
+    world.observe(&WorldEvent::Sending { from: 0, to: 1, message: &message });
 }
 
 #[test]
 fn a_renewal_counts_if_the_time_of_its_lease_is_being_noted() {
     let mut rng = Rng::new(1, Concern::Faults);
     let fault = TriggeredFault { armed_at_ns: 0, ..lease_checkpoint(&mut rng, 100 * MS) };
-    let renew = |lease| move |world: &mut World| world.observe(&Happening::Renewed { member: 0, lease });
+    let renew = |lease| move |world: &mut World| world.observe(&WorldEvent::Renewed { member: 0, lease });
     let acted = "aimed twice: lease renewed while its time is noted";
     assert!(counts(fault, |world| note(world, 5, 7, 2), MS, renew(7)).contains(&acted));
     assert!(!counts(fault, |world| note(world, 5, 7, 2), MS, renew(8)).contains(&acted), "another lease");

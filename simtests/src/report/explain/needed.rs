@@ -4,15 +4,15 @@ use super::{
     words,
 };
 use crate::{
+    plan::faults::TriggeredFault,
     plan::{
         Plan,
-        parts::{Part, SETTINGS, parts, reduce, without},
+        parts::{PlanPart, SETTINGS, parts, reduce, without},
     },
     run::{
         recording::{Fault, Recording},
         trials::Trials,
     },
-    world::nemesis::TriggeredFault,
 };
 use detcd_runtime_sim::{Event, Recorded, Slot};
 
@@ -21,7 +21,7 @@ pub const SEEDS: u64 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    pub part: Part,
+    pub part: PlanPart,
     /// How many of [`SEEDS`] runs fail without it; None if the budget was spent before.
     pub failures: Option<u64>,
 }
@@ -32,7 +32,7 @@ pub struct Needed {
     /// The needed parts; the one on which the failure depends most comes first.
     pub needs: Vec<Need>,
     /// Without all of these together, the run still fails.
-    pub superfluous: Vec<Part>,
+    pub superfluous: Vec<PlanPart>,
     /// How many of [`SEEDS`] runs fail with only the needed parts.
     pub failures: Option<u64>,
     pub runs: u64,
@@ -44,15 +44,16 @@ pub struct Needed {
 pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
     let all = parts(plan);
     // A later fault cannot have contributed.
-    let (late, early): (Vec<Part>, Vec<Part>) =
+    let (late, early): (Vec<PlanPart>, Vec<PlanPart>) =
         all.iter().copied().partition(|&part| begins(plan, part).is_some_and(|begins| begins > at));
     // The storm lasts a little longer than the violation took, since other seeds may fail later.
     let storm_ns = plan.storm_ns.min(at + at / 4);
     let plan = &Plan { storm_ns, ..plan.clone() };
     let mut base = without(plan, &late);
-    let left_out =
-        |rest: &[Part]| -> Vec<Part> { all.iter().filter(|part| !rest.contains(part)).copied().collect() };
-    let mut fails = |rest: &[Part]| {
+    let left_out = |rest: &[PlanPart]| -> Vec<PlanPart> {
+        all.iter().filter(|part| !rest.contains(part)).copied().collect()
+    };
+    let mut fails = |rest: &[PlanPart]| {
         let candidate = Plan { seed: base.seed, ..without(plan, &left_out(rest)) };
         let failing = trials.failing(&candidate);
         let is_failing = failing.is_some();
@@ -62,7 +63,8 @@ pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
         is_failing
     };
     // Faults are reduced first: they explain most, and the budget may run out.
-    let (faults, others): (Vec<Part>, Vec<Part>) = early.into_iter().partition(|part| part.is_fault());
+    let (faults, others): (Vec<PlanPart>, Vec<PlanPart>) =
+        early.into_iter().partition(|part| part.is_fault());
     let faults = reduce(faults, |rest| fails(&[&others[..], rest].concat()));
     let others = reduce(others, |rest| fails(&[rest, &faults[..]].concat()));
     let rest = [others, faults].concat();
@@ -79,14 +81,18 @@ pub fn search(plan: &Plan, at: u64, trials: &mut Trials) -> Needed {
 }
 
 /// The time before which a part has no effect.
-fn begins(plan: &Plan, part: Part) -> Option<u64> {
+fn begins(plan: &Plan, part: PlanPart) -> Option<u64> {
     match part {
-        Part::Fault(i) => Some(plan.faults[i].at_ns),
-        Part::TriggeredFault(i) => Some(plan.triggered_faults[i].armed_at_ns),
-        Part::MembershipChange(i) => Some(plan.membership_changes[i].at_ns),
-        Part::Watcher(i) => Some(plan.watchers[i].after_ns),
-        Part::Leaving(_) | Part::FinalFault => Some(plan.storm_ns),
-        Part::Client(_) | Part::LockClient(_) | Part::StatusPoller | Part::Users | Part::Setting(_) => None,
+        PlanPart::Fault(i) => Some(plan.faults[i].at_ns),
+        PlanPart::TriggeredFault(i) => Some(plan.triggered_faults[i].armed_at_ns),
+        PlanPart::MembershipChange(i) => Some(plan.membership_changes[i].at_ns),
+        PlanPart::Watcher(i) => Some(plan.watchers[i].after_ns),
+        PlanPart::Leaving(_) | PlanPart::FinalFault => Some(plan.storm_ns),
+        PlanPart::Client(_)
+        | PlanPart::LockClient(_)
+        | PlanPart::StatusPoller
+        | PlanPart::Users
+        | PlanPart::Setting(_) => None,
     }
 }
 
@@ -111,12 +117,12 @@ impl Relevance {
             needed.is_complete && (without == 0 || needed.failures.is_none_or(|with| without < with))
         };
         let of_fault = |text: &str| {
-            let is_of_part = |part: &Part| match *part {
-                Part::Fault(i) => {
+            let is_of_part = |part: &PlanPart| match *part {
+                PlanPart::Fault(i) => {
                     let kind = &plan.faults[i].kind;
                     text == format!("{}: {kind}", kind.name())
                 }
-                Part::TriggeredFault(i) => is_from(&plan.triggered_faults[i], text),
+                PlanPart::TriggeredFault(i) => is_from(&plan.triggered_faults[i], text),
                 _ => false,
             };
             let mut needs = needed.needs.iter().filter(|need| is_of_part(&need.part)).peekable();
@@ -168,50 +174,52 @@ pub fn member_hit(triggered: &TriggeredFault, recording: &Recording) -> Option<S
 }
 
 /// The kind of a part, to count those that the failure does not need.
-pub fn kind(plan: &Plan, part: Part) -> String {
+pub fn kind(plan: &Plan, part: PlanPart) -> String {
     match part {
-        Part::Client(_) => "client".into(),
-        Part::LockClient(_) => "lock client".into(),
-        Part::Watcher(_) => "watcher".into(),
-        Part::Fault(i) => plan.faults[i].kind.name().into(),
-        Part::TriggeredFault(i) => {
+        PlanPart::Client(_) => "client".into(),
+        PlanPart::LockClient(_) => "lock client".into(),
+        PlanPart::Watcher(_) => "watcher".into(),
+        PlanPart::Fault(i) => plan.faults[i].kind.name().into(),
+        PlanPart::TriggeredFault(i) => {
             let triggered = &plan.triggered_faults[i];
             let action = triggered.actions().next().map_or(triggered.action, |(action, _)| action);
             format!("triggered {}", words::kind(action))
         }
-        Part::MembershipChange(_) => "membership change".into(),
-        Part::Leaving(_) => "member that fails permanently".into(),
-        Part::StatusPoller => "status poller".into(),
-        Part::Users | Part::Setting(_) | Part::FinalFault => phrase(plan, part, 0),
+        PlanPart::MembershipChange(_) => "membership change".into(),
+        PlanPart::Leaving(_) => "member that fails permanently".into(),
+        PlanPart::StatusPoller => "status poller".into(),
+        PlanPart::Users | PlanPart::Setting(_) | PlanPart::FinalFault => phrase(plan, part, 0),
     }
 }
 
 /// A part as a phrase, with times relative to the violation.
-pub fn phrase(plan: &Plan, part: Part, at: u64) -> String {
+pub fn phrase(plan: &Plan, part: PlanPart, at: u64) -> String {
     let relative = |ns: u64| relative(ns, at);
     match part {
-        Part::Client(client) => format!("client c{client}"),
-        Part::LockClient(i) => format!("lock client c{}", crate::run::actors::FIRST_LOCK_CLIENT as usize + i),
-        Part::StatusPoller => "the status poller".into(),
-        Part::Users => "authentication, with restricted users".into(),
-        Part::Watcher(i) => {
+        PlanPart::Client(client) => format!("client c{client}"),
+        PlanPart::LockClient(i) => {
+            format!("lock client c{}", crate::run::actors::FIRST_LOCK_CLIENT as usize + i)
+        }
+        PlanPart::StatusPoller => "the status poller".into(),
+        PlanPart::Users => "authentication, with restricted users".into(),
+        PlanPart::Watcher(i) => {
             format!("watcher {} ({})", crate::run::actors::FIRST_WATCHER + i, plan.watchers[i])
         }
-        Part::Setting(i) => SETTINGS[i].name.into(),
-        Part::Fault(i) => {
+        PlanPart::Setting(i) => SETTINGS[i].name.into(),
+        PlanPart::Fault(i) => {
             let fault = &plan.faults[i];
             let lasting = milliseconds(fault.lasting_ns);
             let what = brief(&fault.kind.to_string());
             format!("{}: {what}, at {} for {lasting}", fault.kind.name(), relative(fault.at_ns))
         }
-        Part::TriggeredFault(i) => words::planned(&plan.triggered_faults[i], "a member", at),
-        Part::MembershipChange(i) => {
+        PlanPart::TriggeredFault(i) => words::planned(&plan.triggered_faults[i], "a member", at),
+        PlanPart::MembershipChange(i) => {
             let step = plan.membership_changes[i].to_string();
             let what = step.split_once(": ").map_or(&step[..], |(_, what)| what).to_owned();
             format!("membership change at {}: {what}", relative(plan.membership_changes[i].at_ns))
         }
-        Part::Leaving(slot) => format!("m{} fails permanently at the end", slot + 1),
-        Part::FinalFault => "the last leader fails at the end".into(),
+        PlanPart::Leaving(slot) => format!("m{} fails permanently at the end", slot + 1),
+        PlanPart::FinalFault => "the last leader fails at the end".into(),
     }
 }
 

@@ -103,7 +103,7 @@ fn it_can_stay_open_whether_a_failure_needs_a_fault() {
     };
     let recording = Recording { faults: vec![fault(0)], ..Recording::default() };
     let relevance = |is_complete, part, without| {
-        let needs = vec![Need { part: Part::Fault(part), failures: without }];
+        let needs = vec![Need { part: PlanPart::Fault(part), failures: without }];
         let needed = Needed { needs, superfluous: Vec::new(), failures: Some(3), runs: 9, is_complete };
         Relevance::of(&plan, &recording, Some(&needed)).of_fault(0)
     };

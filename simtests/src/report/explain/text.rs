@@ -7,7 +7,7 @@ use super::{
     words,
 };
 use crate::{
-    plan::{Plan, parts::Part},
+    plan::{Plan, parts::PlanPart},
     run::{
         actors::FIRST_WATCHER,
         recording::{
@@ -125,7 +125,7 @@ impl Explanation<'_> {
         // The options of a few watchers may matter, those of many only fill the screen.
         let is_long = others.len() > 4;
         let others = others.iter().map(|need| match need.part {
-            Part::Watcher(i) if is_long => format!("watcher {}", FIRST_WATCHER + i),
+            PlanPart::Watcher(i) if is_long => format!("watcher {}", FIRST_WATCHER + i),
             part => phrase(self.plan, part, at),
         });
         let others: Vec<String> = others.collect();
@@ -154,9 +154,9 @@ impl Explanation<'_> {
     }
 
     /// A fault that the failure needs, with the member that a triggered one hit.
-    fn fault(&self, part: Part) -> String {
+    fn fault(&self, part: PlanPart) -> String {
         let at = self.recording.verdict.at;
-        let Part::TriggeredFault(i) = part else { return phrase(self.plan, part, at) };
+        let PlanPart::TriggeredFault(i) = part else { return phrase(self.plan, part, at) };
         let triggered = &self.plan.triggered_faults[i];
         match member_hit(triggered, self.recording) {
             Some(member) => words::planned(triggered, &format!("m{}", member + 1), at),

@@ -15,8 +15,8 @@ fn the_first_lines_lead_to_the_cause() {
     let clues = events::events(&recording, &Named::by(&recording), &Relevance::default());
     let (steps, others) = clue::split(clues, 10);
     let needed = Needed {
-        needs: vec![Need { part: Part::Client(1), failures: Some(0) }],
-        superfluous: vec![Part::Client(0), Part::Client(2)],
+        needs: vec![Need { part: PlanPart::Client(1), failures: Some(0) }],
+        superfluous: vec![PlanPart::Client(0), PlanPart::Client(2)],
         failures: Some(7),
         runs: 40,
         is_complete: true,

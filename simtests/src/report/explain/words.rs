@@ -1,8 +1,8 @@
 //! Triggered faults in plain words. Transcripts, plans and saved failures keep the names of the code.
 use super::phrases::{milliseconds, relative};
 use crate::{
+    plan::faults::{Action, Moment, SecondStep, TriggeredFault},
     run::recording::{Fault, Recording},
-    world::nemesis::{Action, Moment, SecondStep, TriggeredFault},
 };
 use detcd_runtime_sim::Event;
 use serde::de::{

@@ -1,7 +1,7 @@
 //! The features of a plan: kinds of faults and settings. Rare bugs need two or three certain ones together, so a search
 //! prefers plans with combinations that have not run yet. Comparing plans costs no run.
-use crate::{plan::Plan, world::nemesis::FinalFault};
-use detcd_runtime_sim::{chance::mix, transcript::Stir};
+use crate::{plan::Plan, plan::faults::FinalFault};
+use detcd_runtime_sim::{chance::mix, transcript::StableHasher};
 use std::fmt::Debug;
 
 /// The hashes of each feature of a plan, and of every pair of them.
@@ -17,7 +17,8 @@ pub fn combinations(plan: &Plan) -> Vec<u64> {
 fn features(plan: &Plan) -> Vec<u64> {
     let mut features = Vec::new();
     let mut add = |name: &str, value: &dyn Debug| {
-        features.push(mix(Stir::of(name.as_bytes())) ^ Stir::of(format!("{value:?}").as_bytes()));
+        features
+            .push(mix(StableHasher::of(name.as_bytes())) ^ StableHasher::of(format!("{value:?}").as_bytes()));
     };
     for fault in &plan.faults {
         add("fault", &fault.kind.name());

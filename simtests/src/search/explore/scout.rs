@@ -2,7 +2,7 @@
 //! of events that are seen from outside: roles of members, messages that arrive, probes that count.
 use super::in_flight::InFlight;
 use detcd_proto::raftpb::{Message, MessageType};
-use detcd_runtime_sim::{Happening, Observer, Slot, World, chance::mix, transcript::Stir};
+use detcd_runtime_sim::{Observer, Slot, World, WorldEvent, chance::mix, transcript::StableHasher};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -86,22 +86,22 @@ impl Scout {
 }
 
 impl Observer for Scout {
-    fn happened(&mut self, what: &Happening<'_>, world: &mut World) {
+    fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World) {
         let (now, news) = (world.now(), world.take_news());
         if world.is_calm {
             return;
         }
         let tracker = &mut *self.tracker();
         match *what {
-            Happening::Sending { from, message, .. } => tracker.sending(from, message, now),
-            Happening::Delivering { from, to, message } => tracker.delivering(from, to, message, now),
-            Happening::Booting { member } => {
+            WorldEvent::Sending { from, message, .. } => tracker.sending(from, message, now),
+            WorldEvent::Delivering { from, to, message } => tracker.delivering(from, to, message, now),
+            WorldEvent::Booting { member } => {
                 tracker.members[member].role = Role::Follower;
                 tracker.in_flight.booting(member);
             }
-            Happening::Noted { member, line } => tracker.in_flight.noted(member, line),
-            Happening::Died { member, .. } => tracker.members[member].role = Role::Down,
-            Happening::Answering { member, write, .. } => {
+            WorldEvent::Noted { member, line } => tracker.in_flight.noted(member, line),
+            WorldEvent::Died { member, .. } => tracker.members[member].role = Role::Down,
+            WorldEvent::Answering { member, write, .. } => {
                 let newest = tracker.members.iter().map(|member| member.term).max().unwrap_or_default();
                 let Member { role, term, .. } = tracker.members[member];
                 let state = role as u64 * 4 + u64::from(write) * 2 + u64::from(term < newest);
@@ -203,7 +203,7 @@ impl Tracker {
 
     /// Notes one of the first hits of a counter: alone, with the roles of the members, and after each recent event.
     fn counted(&mut self, what: &'static str, now: u64) {
-        let what = Stir::of(what.as_bytes());
+        let what = StableHasher::of(what.as_bytes());
         self.saw(Kind::Counted, what, now);
         self.saw(Kind::CountedIn, what ^ mix(self.shape()), now);
         let since = now.saturating_sub(self.memory_ns);

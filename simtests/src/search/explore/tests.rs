@@ -1,6 +1,7 @@
 //! Branches and searches, with whole runs.
 use super::*;
 use crate::{
+    plan::faults::{Fault, TriggeredFault},
     plan::{
         Plan,
         branch::{Branch, Branches},
@@ -8,7 +9,6 @@ use crate::{
         token::{Engine, Token},
     },
     run::{self, Choices, Options, Verdict},
-    world::nemesis::{Fault, TriggeredFault},
 };
 use detcd_runtime_sim::HAS_MADSIM;
 

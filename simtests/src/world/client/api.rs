@@ -10,29 +10,31 @@ use detcd_runtime_sim::Sim;
 pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
     let response: Result<Response, ClientError> = match request {
         Request::Range(request) if request.is_natural() && is_streamed(request) => {
-            stream(node, messages::range(request)).await.map(messages::ranged)
+            stream(node, messages::range(request)).await.map(messages::range_response)
         }
         Request::Range(request) if request.range_end.is_empty() => {
-            node.range(messages::range(request)).await.map(messages::ranged)
+            node.range(messages::range(request)).await.map(messages::range_response)
         }
         Request::Range(request) => {
             let encoded = node.range_encoded(messages::range(request)).await;
-            encoded.map(|response| messages::ranged(response.into_message()))
+            encoded.map(|response| messages::range_response(response.into_message()))
         }
-        Request::Put(request) => node.put(messages::put(request)).await.map(messages::was_put),
-        Request::Delete(request) => node.delete_range(messages::delete(request)).await.map(messages::deleted),
-        Request::Txn(request) => node.txn(messages::txn(request)).await.map(messages::was_txn),
+        Request::Put(request) => node.put(messages::put(request)).await.map(messages::put_response),
+        Request::Delete(request) => {
+            node.delete_range(messages::delete(request)).await.map(messages::delete_response)
+        }
+        Request::Txn(request) => node.txn(messages::txn(request)).await.map(messages::txn_response),
         &Request::Compact { revision } => {
             let request = pb::CompactionRequest { revision, physical: false };
-            node.compact(request).await.map(|response| messages::compacted(&response))
+            node.compact(request).await.map(|response| messages::compact_response(&response))
         }
         &Request::LeaseGrant { id, ttl } => {
             let granted = node.lease_grant(pb::LeaseGrantRequest { id, ttl }).await;
-            granted.map(|response| messages::granted(&response))
+            granted.map(|response| messages::lease_grant_response(&response))
         }
         &Request::LeaseRevoke { id } => {
             let revoked = node.lease_revoke(pb::LeaseRevokeRequest { id }).await;
-            revoked.map(|response| messages::revoked(&response))
+            revoked.map(|response| messages::lease_revoke_response(&response))
         }
     };
     response.map_or_else(|error| Outcome::from_error(&error.to_string()), Outcome::Ok)

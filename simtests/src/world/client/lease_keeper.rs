@@ -19,14 +19,14 @@ impl LeaseKeeper {
             let granted = self.client.perform(Request::LeaseGrant { id, ttl }).await;
             if !matches!(granted, Ended::Answered(Outcome::Ok(_))) {
                 self.client.switch_member();
-                handle.nap(20_000_000).await;
+                handle.sleep(20_000_000).await;
                 continue;
             }
             // The time is noted every 300 ms, and first when a whole second has passed.
             let pause_ns = self.client.rng.between(1_200_000_000, 1_300_000_000);
-            handle.nap(pause_ns).await;
+            handle.sleep(pause_ns).await;
             drop(self.client.keep_alive(id).await);
-            handle.nap(ttl.unsigned_abs() * 1_000_000_000 + 500_000_000).await;
+            handle.sleep(ttl.unsigned_abs() * 1_000_000_000 + 500_000_000).await;
         }
     }
 }

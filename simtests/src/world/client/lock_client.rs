@@ -119,7 +119,7 @@ impl LockClient {
         let handle = self.client.cluster.handle().clone();
         handle.clone().spawn(async move {
             for _ in 0..renewals {
-                handle.nap(400_000_000).await;
+                handle.sleep(400_000_000).await;
                 drop(racer.keep_alive(lease).await);
             }
         });
@@ -153,13 +153,13 @@ impl LockClient {
         let deadline = handle.now() + timeout_ns;
         let (there, back) = self.client.link_delays();
         let lost = self.client.rng.permille(self.client.client_settings.loss_permille);
-        handle.nap(there).await;
+        handle.sleep(there).await;
         let member = self.client.member;
         let (node, life) = self.client.cluster.node(member).filter(|_| !lost)?;
         let (done, mut answer) = oneshot();
         let cluster = self.client.cluster.clone();
         handle.spawn_on(member, "request", async move {
-            if let Some(outcome) = unless(call(node), cluster.handle().nap_until(deadline)).await {
+            if let Some(outcome) = unless(call(node), cluster.handle().sleep_until(deadline)).await {
                 respond(&cluster, (member, life), back, done, outcome);
             }
         });

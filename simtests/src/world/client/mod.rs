@@ -21,7 +21,7 @@ use crate::plan::clients::ClientSettings;
 use detcd_driver::{Caller, Node};
 use detcd_jepsen_like::history::{Outcome, PutRequest, Request};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Concern, Event, Happening, Rng, Sender, Sim, Slot, World, oneshot};
+use detcd_runtime_sim::{Concern, Event, Rng, Sender, Sim, Slot, World, WorldEvent, oneshot};
 use std::sync::Arc;
 
 /// The least time that [`Client::ask`] waits: a login takes longer than the timeout of most clients.
@@ -101,7 +101,7 @@ impl Client {
             if matches!(ended, Ended::Unreachable) {
                 think = think.max(20_000_000);
             }
-            self.cluster.handle().nap(think).await;
+            self.cluster.handle().sleep(think).await;
         }
     }
 
@@ -122,7 +122,7 @@ impl Client {
     /// Waits until a lease is about to expire, then renews it or transfers the leadership.
     async fn use_at_expiry(mut self, lease: i64, after_ns: u64, transfer_leadership: bool) {
         let handle = self.cluster.handle().clone();
-        handle.nap(after_ns).await;
+        handle.sleep(after_ns).await;
         if handle.enter(|world| world.is_calm) {
             return;
         }
@@ -138,7 +138,7 @@ impl Client {
     async fn transfer_leadership(&mut self) {
         let Some(leader) = self.cluster.update(self.member).and_then(|update| update.raft_status.leader)
         else {
-            return self.cluster.handle().nap(1_000_000).await;
+            return self.cluster.handle().sleep(1_000_000).await;
         };
         let ids = self.cluster.member_ids();
         self.member = ids.iter().position(|&id| id == leader).unwrap_or(self.member);
@@ -147,7 +147,7 @@ impl Client {
         self.report(ClientEvent::TransferringLeadership);
         let handle = self.cluster.handle().clone();
         let Some((node, _)) = self.cluster.node(self.member) else {
-            return handle.nap(1_000_000).await;
+            return handle.sleep(1_000_000).await;
         };
         handle.spawn_on(self.member, "request", async move {
             let request = pb::MoveLeaderRequest { target_id: target.0 };
@@ -155,7 +155,7 @@ impl Client {
         });
         self.count("client: handover asked for");
         let think = self.client_settings.think.draw(&mut self.rng);
-        handle.nap(think).await;
+        handle.sleep(think).await;
     }
 
     /// Repeats a request until it succeeds. False if the deadline passes or the member fails permanently.
@@ -168,7 +168,7 @@ impl Client {
             if let Ended::Answered(Outcome::Ok(_)) = self.perform(request.clone()).await {
                 return true;
             }
-            handle.nap(20_000_000).await;
+            handle.sleep(20_000_000).await;
         }
         false
     }
@@ -218,10 +218,10 @@ impl Client {
         let answer_lost = self.rng.permille(self.client_settings.loss_permille);
         let resets = self.rng.coin();
         if lost {
-            handle.nap_until(deadline).await;
+            handle.sleep_until(deadline).await;
             return gave_up();
         }
-        handle.nap(there).await;
+        handle.sleep(there).await;
         let Some((node, life)) = self.cluster.node(self.member) else {
             return Outcome::Unknown("the connection broke".into());
         };
@@ -261,7 +261,7 @@ impl Client {
         let handle = self.cluster.handle().clone();
         let deadline = handle.now() + self.client_settings.timeout_ns.max(ASK_TIMEOUT_NS_MIN);
         let (there, back) = self.link_delays();
-        handle.nap(there).await;
+        handle.sleep(there).await;
         let (node, life) = self.cluster.node(self.member)?;
         let (done, mut answer) = oneshot();
         let (member, cluster, called) = (self.member, self.cluster.clone(), call(node));
@@ -288,7 +288,7 @@ impl Client {
     /// Waits for a random time between a millisecond and `most_ns`.
     async fn pause(&mut self, most_ns: u64) {
         let pause_ns = self.rng.between(1_000_000, most_ns);
-        self.cluster.handle().nap(pause_ns).await;
+        self.cluster.handle().sleep(pause_ns).await;
     }
 
     pub(crate) fn report(&self, event: ClientEvent<'_>) {
@@ -337,12 +337,12 @@ async fn serve(
         cluster.handle().enter(|world| {
             match *call {
                 Call::Request(ref request) if matches!(**request, Request::Compact { .. }) => {
-                    world.observe(&Happening::Compacted { member });
+                    world.observe(&WorldEvent::Compacted { member });
                 }
-                Call::KeepAlive(lease) => world.observe(&Happening::Renewed { member, lease }),
+                Call::KeepAlive(lease) => world.observe(&WorldEvent::Renewed { member, lease }),
                 Call::Request(_) => {}
             }
-            world.observe(&Happening::Answering { member, write, applied: state.raft_status.applied });
+            world.observe(&WorldEvent::Answering { member, write, applied: state.raft_status.applied });
         });
     }
     outcome

@@ -99,7 +99,7 @@ async fn observe(
     let mut observation = node.observe(LeaderRequest { name: NAME.into() })?;
     let mut told = Vec::new();
     while told.len() < LEADERS_MAX
-        && let Some(next) = unless(observation.next(), handle.nap_until(ends)).await
+        && let Some(next) = unless(observation.next(), handle.sleep_until(ends)).await
     {
         told.push(next?);
     }

@@ -2,7 +2,6 @@
 mod history;
 mod stream_watch;
 
-pub use crate::plan::watch::WatchOptions;
 pub use history::{Stream, WatchHistory};
 
 use self::stream_watch::{Disposition, StreamWatch};
@@ -39,7 +38,7 @@ pub struct Watcher {
 impl Watcher {
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
         let after = self.histories.iter().map(|history| history.options().after_ns).max().unwrap_or(0);
-        self.cluster.handle().nap(after).await;
+        self.cluster.handle().sleep(after).await;
         // Set once a member had no room for the requests of a stream: later streams begin slowly.
         let crowded = Flag::default();
         while !stopped() {
@@ -48,7 +47,7 @@ impl Watcher {
                 self.stream(member, &stopped, &crowded).await;
             }
             let pause = self.rng.between(1_000_000, 60_000_000);
-            self.cluster.handle().nap(pause).await;
+            self.cluster.handle().sleep(pause).await;
         }
     }
 
@@ -90,11 +89,11 @@ impl Watcher {
             for create in creates {
                 sent = sent.and(requests.send(create).await);
                 if begins_slowly {
-                    sender_handle.nap(100_000).await;
+                    sender_handle.sleep(100_000).await;
                 }
             }
             while sent.is_ok() && asks_progress {
-                sender_handle.nap(rest).await;
+                sender_handle.sleep(rest).await;
                 rest = pause;
                 sent = requests.send(progress()).await;
             }
@@ -113,7 +112,7 @@ impl Watcher {
                 // The pause is taken in pieces, because slow readers speed up once everything has healed.
                 while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
                     let piece = rest.min(REST_PIECE_NS);
-                    cluster.handle().nap(piece).await;
+                    cluster.handle().sleep(piece).await;
                     rest -= piece;
                     if rest == 0 {
                         cluster.handle().enter(|world| world.count("client: slow reader"));

@@ -59,7 +59,7 @@ impl Operator {
             let answers = answers.clone();
             let (handle, delay_ns) = (cluster.handle().clone(), self.client.rng.below(spread_ns));
             cluster.handle().spawn(async move {
-                handle.nap(delay_ns).await;
+                handle.sleep(delay_ns).await;
                 let answer = sender.ask(async move |node: Node<Sim>| command.send(node).await).await;
                 let done = answer.and_then(Result::ok);
                 if let Some(done) = done {
@@ -73,7 +73,7 @@ impl Operator {
             if answers.len() == sent {
                 return answers.into_iter().flatten().collect();
             }
-            cluster.handle().nap(5_000_000).await;
+            cluster.handle().sleep(5_000_000).await;
         }
     }
 
@@ -125,7 +125,7 @@ impl Operator {
             if cluster.has_gone_on(survivor) {
                 return Some(());
             }
-            cluster.handle().nap(20_000_000).await;
+            cluster.handle().sleep(20_000_000).await;
         }
         None
     }

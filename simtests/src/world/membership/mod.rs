@@ -11,7 +11,7 @@ use crate::plan::membership::{MembershipChange, PlannedChange};
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Event, Happening, Sim, Slot, peer_url};
+use detcd_runtime_sim::{Event, Sim, Slot, WorldEvent, peer_url};
 
 /// Carries out the steps in order.
 pub struct Operator {
@@ -26,7 +26,7 @@ const TRIES: u64 = 12;
 impl Operator {
     pub async fn work(mut self, steps: Vec<PlannedChange>, stopped: impl Fn() -> bool) {
         for step in steps {
-            self.nap_until(step.at_ns).await;
+            self.sleep_until(step.at_ns).await;
             if stopped() {
                 return;
             }
@@ -44,8 +44,8 @@ impl Operator {
         self.client.cluster.clone()
     }
 
-    async fn nap_until(&self, at: u64) {
-        self.client.cluster.handle().nap_until(at).await;
+    async fn sleep_until(&self, at: u64) {
+        self.client.cluster.handle().sleep_until(at).await;
     }
 
     /// None if the change failed or its outcome is unknown.
@@ -143,7 +143,7 @@ impl Operator {
         let id = self.join(slot, learner, stopped).await?;
         let cluster = self.cluster();
         let patience = cluster.settings().election.as_nanos() * (choice / 7 % 4);
-        cluster.handle().nap(patience).await;
+        cluster.handle().sleep(patience).await;
         cluster.hold(slot, false);
         cluster.settle(slot, id);
         Some(())
@@ -241,8 +241,8 @@ impl Operator {
 
     async fn pause(&mut self) {
         let election = self.client.cluster.settings().election.as_nanos();
-        let nap = self.client.rng.between(election / 4, election);
-        self.client.cluster.handle().nap(nap).await;
+        let pause = self.client.rng.between(election / 4, election);
+        self.client.cluster.handle().sleep(pause).await;
     }
 
     fn listed(&self, which: impl Fn(&ListedMember) -> bool) -> Vec<ListedMember> {
@@ -317,7 +317,7 @@ pub async fn keep_members_running(cluster: Cluster, stopped: impl Fn() -> bool) 
         for slot in 0..cluster.len() {
             if let Some(update) = cluster.update(slot) {
                 let applied = update.raft_status.applied;
-                cluster.handle().enter(|world| world.observe(&Happening::Looked { member: slot, applied }));
+                cluster.handle().enter(|world| world.observe(&WorldEvent::Looked { member: slot, applied }));
             }
         }
         for member in cluster.membership_log().newest().iter() {
@@ -342,6 +342,6 @@ pub async fn keep_members_running(cluster: Cluster, stopped: impl Fn() -> bool) 
                 cluster.handle().enter(|world| world.start(slot));
             }
         }
-        cluster.handle().nap(50_000_000).await;
+        cluster.handle().sleep(50_000_000).await;
     }
 }

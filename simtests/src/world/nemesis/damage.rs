@@ -7,7 +7,7 @@ use crate::world::wal::{CHECKPOINTS, FOLDER, entry_data, read};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{
     Slot, World,
-    disk::{Platter, SECTOR},
+    disk::{DiskContents, SECTOR},
 };
 use std::{collections::BTreeSet, ops::Range};
 
@@ -66,7 +66,7 @@ pub fn rot_every_checkpoint(world: &mut World, member: Slot, place: u64) {
 }
 
 /// Durable files of checkpoints, by name.
-fn checkpoints(disk: &Platter) -> Vec<(String, Vec<u8>)> {
+fn checkpoints(disk: &DiskContents) -> Vec<(String, Vec<u8>)> {
     disk.durable(CHECKPOINTS).map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).collect()
 }
 
@@ -81,7 +81,7 @@ fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, 
 
 /// Whether the member can start from an older checkpoint without losing entries. The log does not lead from older ones
 /// to a checkpoint that came from the leader.
-fn has_another_start(disk: &Platter) -> bool {
+fn has_another_start(disk: &DiskContents) -> bool {
     let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
     let usable = log.starts().filter(|start| {
         let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
@@ -101,7 +101,7 @@ struct Target {
 }
 
 /// Picks a segment with synced entries that are not its last record.
-fn target(disk: &Platter, place: u64) -> Option<Target> {
+fn target(disk: &DiskContents, place: u64) -> Option<Target> {
     let targets = disk.durable(FOLDER).filter(|(name, _)| name.ends_with(".wal"));
     let mut targets: Vec<Target> = targets
         .filter_map(|(name, bytes)| {

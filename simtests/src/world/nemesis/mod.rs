@@ -5,19 +5,17 @@ mod faults;
 mod supervisor;
 mod triggers;
 
-pub use crate::plan::faults::{
-    Action, Fault, FinalFault, Moment, PermanentFailures, SecondStep, TriggeredFault,
-};
 pub use supervisor::{Supervisor, names_damage};
 pub use triggers::Triggers;
 
 use super::cluster::Cluster;
+use crate::plan::faults::Fault;
 use detcd_runtime_sim::{Event, Slot, World};
 
 /// Begins each fault at its time, and ends it.
 pub async fn inject(cluster: Cluster, faults: Vec<Fault>) {
     for Fault { at_ns, lasting_ns, kind } in faults {
-        cluster.handle().nap_until(at_ns).await;
+        cluster.handle().sleep_until(at_ns).await;
         cluster.handle().enter(|world| {
             let line = format!("{} for {} ms: {kind}", kind.name(), lasting_ns / 1_000_000);
             world.record(&Event::Harness { line: &line });

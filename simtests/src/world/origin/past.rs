@@ -196,12 +196,12 @@ impl PastLogWriter {
 
 fn answer(outcome: core::Outcome) -> Outcome {
     Outcome::Ok(match outcome {
-        Ok(Reply::Put(response)) => messages::was_put(response),
-        Ok(Reply::DeleteRange(response)) => messages::deleted(response),
-        Ok(Reply::Txn(response)) => messages::was_txn(response),
-        Ok(Reply::Compaction(response)) => messages::compacted(&response),
-        Ok(Reply::LeaseGrant(response)) => messages::granted(&response),
-        Ok(Reply::LeaseRevoke(response)) => messages::revoked(&response),
+        Ok(Reply::Put(response)) => messages::put_response(response),
+        Ok(Reply::DeleteRange(response)) => messages::delete_response(response),
+        Ok(Reply::Txn(response)) => messages::txn_response(response),
+        Ok(Reply::Compaction(response)) => messages::compact_response(&response),
+        Ok(Reply::LeaseGrant(response)) => messages::lease_grant_response(&response),
+        Ok(Reply::LeaseRevoke(response)) => messages::lease_revoke_response(&response),
         Ok(other) => unreachable!("no request of the past is answered with {other:?}"),
         Err(error) => return Outcome::from_error(&error.to_string()),
     })

@@ -8,7 +8,7 @@ use detcd_core::{
     wal::{Reader, Replayed, SegmentName, contiguous_segments},
 };
 use detcd_proto::{Message as _, raftpb, walpb};
-use detcd_runtime_sim::{disk::Platter, transcript::Stir};
+use detcd_runtime_sim::{disk::DiskContents, transcript::StableHasher};
 use std::{
     cell::{OnceCell, RefCell},
     collections::VecDeque,
@@ -106,7 +106,7 @@ impl Log {
     /// The log that would survive a power loss now. Entries that it has removed are taken from `before`, the member's
     /// log so far, and those that it never had from `committed`, the committed entries from index 1. `None` if it is
     /// damaged.
-    pub fn durable(disk: &Platter, before: &Log, committed: &[EntryHash]) -> Option<Log> {
+    pub fn durable(disk: &DiskContents, before: &Log, committed: &[EntryHash]) -> Option<Log> {
         let Some(found) = ReadLog::of(disk.durable(FOLDER)) else { return Some(Log::default()) };
         let read = found.log.as_ref()?;
         let newest = read.starts().map(|start| start.index).max().unwrap_or(0);
@@ -250,7 +250,7 @@ pub fn hash(entry: &raftpb::Entry) -> EntryHash {
 }
 
 fn sum(data: &[u8], kind: i32) -> u64 {
-    Stir::of(data).wrapping_add(kind as u64)
+    StableHasher::of(data).wrapping_add(kind as u64)
 }
 
 /// The ranges of a segment's bytes that hold entries' data, and the beginning of its last record.

@@ -2,9 +2,10 @@
 //! identifies the write it saw.
 mod api;
 
-pub use crate::plan::mix::Mix;
-
-use crate::plan::keys::{self, push_number};
+use crate::plan::{
+    keys::{self, push_number},
+    mix::Mix,
+};
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, Response,
     TxnRequest,

@@ -8,7 +8,7 @@ use detcd_core::{
 use std::{collections::BTreeMap, fmt};
 
 /// The replay of one recording, whose files follow each other.
-pub struct Player {
+pub struct Replayer {
     head: Head,
     replica: Box<Replica>,
     records: Reading,
@@ -35,7 +35,7 @@ pub struct Turn {
 
 /// The result of a turn.
 #[derive(Debug)]
-pub struct Played {
+pub struct ReplayedTurn {
     pub effects: Effects,
     pub wake: Option<Moment>,
     pub differences: Vec<Difference>,
@@ -47,9 +47,9 @@ pub struct Played {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// The effect at this place of the turn, counted from 0 and without notes. `None`: there is none.
-    Effect { place: usize, recorded: Option<&'static str>, played: Option<&'static str> },
+    Effect { place: usize, recorded: Option<&'static str>, replayed: Option<&'static str> },
     /// The moment for which the next turn was asked.
-    Wake { recorded: Option<Moment>, played: Option<Moment> },
+    Wake { recorded: Option<Moment>, replayed: Option<Moment> },
     /// The state in the checkpoint of this index.
     Checkpoint { index: u64 },
     /// The complete state between two files.
@@ -60,15 +60,15 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |effect: &Option<&'static str>| effect.unwrap_or("nothing");
         match self {
-            Difference::Effect { place, recorded, played } if recorded == played => {
-                write!(f, "effect {} is another {}", place + 1, name(played))
+            Difference::Effect { place, recorded, replayed } if recorded == replayed => {
+                write!(f, "effect {} is another {}", place + 1, name(replayed))
             }
-            Difference::Effect { place, recorded, played } => {
-                write!(f, "effect {} is {}, and was {}", place + 1, name(played), name(recorded))
+            Difference::Effect { place, recorded, replayed } => {
+                write!(f, "effect {} is {}, and was {}", place + 1, name(replayed), name(recorded))
             }
-            Difference::Wake { recorded, played } => {
+            Difference::Wake { recorded, replayed } => {
                 let at = |moment: &Option<Moment>| moment.map_or("never".into(), |at| format!("at {}", at.0));
-                write!(f, "the next turn is due {}, and was {}", at(played), at(recorded))
+                write!(f, "the next turn is due {}, and was {}", at(replayed), at(recorded))
             }
             Difference::Checkpoint { index } => {
                 write!(f, "the state in the checkpoint of index {index} is another")
@@ -78,13 +78,13 @@ impl fmt::Display for Difference {
     }
 }
 
-impl Player {
-    pub fn new(group: Group) -> Player {
+impl Replayer {
+    pub fn new(group: Group) -> Replayer {
         let Group { head, replica, records } = group;
         let turn = head.turn;
         let (read_ahead, checkpoints) = (None, BTreeMap::new());
         let (last_turn, next_turn) = (records.clone(), records.clone());
-        Player {
+        Replayer {
             head,
             replica,
             records,
@@ -98,8 +98,8 @@ impl Player {
     }
 
     /// Reads the first file.
-    pub fn open(file: &Bytes) -> Result<Player, Unreadable> {
-        Group::read(file).map(Player::new)
+    pub fn open(file: &Bytes) -> Result<Replayer, Unreadable> {
+        Group::read(file).map(Replayer::new)
     }
 
     pub fn head(&self) -> &Head {
@@ -127,7 +127,7 @@ impl Player {
 
     /// Whether this file continues the recording.
     pub fn is_followed_by(&self, next: &Head) -> bool {
-        (next.life, next.member, next.turn) == (self.head.life, self.head.member, self.turn)
+        (next.started_ns, next.member, next.turn) == (self.head.started_ns, self.head.member, self.turn)
     }
 
     /// Continues with the next file of the same recording, and compares the states.
@@ -135,7 +135,7 @@ impl Player {
         self.states_compared += 1;
         let is_equal = sum_of(&*self.replica, self.values()) == sum_of(&*next.replica, self.values());
         let (checkpoints, states_compared) = (std::mem::take(&mut self.checkpoints), self.states_compared);
-        *self = Player { checkpoints, states_compared, ..Player::new(next) };
+        *self = Replayer { checkpoints, states_compared, ..Replayer::new(next) };
         (!is_equal).then_some(Difference::State)
     }
 
@@ -173,7 +173,7 @@ impl Player {
     }
 
     /// Replays the turn. Panics where the core panics, which the recorded member then did, too.
-    pub fn play(&mut self, turn: Turn) -> Result<Played, Damaged> {
+    pub fn replay(&mut self, turn: Turn) -> Result<ReplayedTurn, Damaged> {
         self.last_turn = self.next_turn.clone();
         let mut effects = Effects::default();
         let wake = self.replica.turn(turn.now, turn.inputs.into_iter(), &mut effects);
@@ -183,46 +183,46 @@ impl Player {
                 self.checkpoints.insert(log_position.index, sum_of(&**view, self.values()));
             }
         }
-        let mut played = Played { effects, wake, differences: Vec::new(), is_complete: false };
+        let mut replayed = ReplayedTurn { effects, wake, differences: Vec::new(), is_complete: false };
         loop {
             let before = self.records.clone();
             match self.records.next_record()? {
                 Some(Record::Outputs { wake, sums }) => {
-                    played.is_complete = true;
-                    self.compare(wake, &sums, &mut played);
+                    replayed.is_complete = true;
+                    self.compare(wake, &sums, &mut replayed);
                 }
                 Some(Record::LogEnd(end)) => self.replica.load_log_end(&mut self.records.reader(&end))?,
                 Some(Record::Sum { index, sum }) => {
                     self.states_compared += 1;
                     // A file can begin between a checkpoint and its sum.
                     if self.checkpoints.remove(&index).is_some_and(|ours| ours != sum) {
-                        played.differences.push(Difference::Checkpoint { index });
+                        replayed.differences.push(Difference::Checkpoint { index });
                     }
                 }
                 Some(Record::Inputs { now, inputs }) => {
                     self.next_turn = before;
                     self.read_ahead = Some((now, inputs));
-                    return Ok(played);
+                    return Ok(replayed);
                 }
-                None => return Ok(played),
+                None => return Ok(replayed),
             }
         }
     }
 
-    fn compare(&self, recorded_wake: Option<Moment>, recorded: &[(u8, u32)], played: &mut Played) {
+    fn compare(&self, recorded_wake: Option<Moment>, recorded: &[(u8, u32)], replayed: &mut ReplayedTurn) {
         let mut writer = Writer::new(self.values());
         let ours: Vec<(u8, u32)> =
-            played.effects.iter().filter_map(|effect| sum_of_effect(effect, &mut writer)).collect();
+            replayed.effects.iter().filter_map(|effect| sum_of_effect(effect, &mut writer)).collect();
         let mut places = 0..ours.len().max(recorded.len());
         let differs = places.find(|place| ours.get(*place) != recorded.get(*place));
         if let Some(place) = differs {
             let name = |of: &[(u8, u32)]| of.get(place).map(|(kind, _)| name_of_effect(*kind));
-            let (recorded, played_effect) = (name(recorded), name(&ours));
-            played.differences.push(Difference::Effect { place, recorded, played: played_effect });
+            let (recorded, replayed_effect) = (name(recorded), name(&ours));
+            replayed.differences.push(Difference::Effect { place, recorded, replayed: replayed_effect });
         }
-        if recorded_wake != played.wake {
-            let (recorded, ours) = (recorded_wake, played.wake);
-            played.differences.push(Difference::Wake { recorded, played: ours });
+        if recorded_wake != replayed.wake {
+            let (recorded, ours) = (recorded_wake, replayed.wake);
+            replayed.differences.push(Difference::Wake { recorded, replayed: ours });
         }
     }
 }
