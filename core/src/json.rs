@@ -11,7 +11,7 @@ pub enum Value {
     Number(String),
     String(String),
     Array(Vec<Value>),
-    /// In the order written; names may repeat.
+    /// An object's members in the order written; names may repeat.
     Object(Vec<(String, Value)>),
 }
 

@@ -9,11 +9,11 @@ pub struct View {
     pub keyspace: store::Keyspace,
     pub leases: lease::Table,
     pub auth: auth::Table,
-    /// Ascending by id.
+    /// The cluster's members, sorted by id.
     pub members: Arc<Vec<Member>>,
     /// Ids of removed members, which never come back.
     pub removed: Arc<BTreeSet<MemberId>>,
-    /// Ascending by member, then kind.
+    /// The raised alarms, sorted by member, then kind.
     pub alarms: Arc<Vec<AlarmMember>>,
     /// `X.Y.0`, once the leader has set it.
     pub cluster_version: Option<Arc<String>>,
@@ -47,7 +47,7 @@ pub struct LogPosition {
 #[derive(Clone, Debug)]
 pub struct StateUpdate {
     pub view: View,
-    /// In order of revision, then sub-revision; none if the state was replaced.
+    /// The changes since the last update, by revision, then sub-revision; none if the state was replaced.
     pub changes: Vec<store::Change>,
     /// A leader's snapshot has replaced the state: the changes since the view before are not known one by one.
     pub is_jump: bool,

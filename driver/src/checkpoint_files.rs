@@ -15,7 +15,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// None for a file that this member did not write.
+    /// Returns `None` for a file that this member did not write.
     pub fn parse(name: &str) -> Option<FileKind> {
         if name.starts_with(snap::DRAFT) {
             return Some(FileKind::Draft);

@@ -160,7 +160,7 @@ pub struct Meters {
     pub wal_begun_ns: Count,
     /// 1 while a write to the log waits for space. A gauge.
     pub wal_full: Count,
-    /// From the first byte of an image to its rename.
+    /// The time from the first byte of an image to its rename.
     pub snap_db_save: Histogram,
     pub snap_db_fsync: Histogram,
     /// From the first byte of the `.snap` file to its durable rename.
@@ -319,7 +319,7 @@ impl Meters {
         all.entry((direction, peer)).or_insert_with(|| Arc::new(fresh())).clone()
     }
 
-    /// Ascending by member.
+    /// The meters of snapshots in this direction, sorted by member.
     pub fn all_snapshots(&self, direction: Direction) -> Vec<(MemberId, Arc<SnapshotMeters>)> {
         let all = self.snapshots.lock().expect("nothing panics while it holds this lock");
         let wanted = all.iter().filter(|((of, _), _)| *of == direction);

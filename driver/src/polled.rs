@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 pub struct PolledNode<R: Runtime> {
     rt: R,
     inbox: Mailbox<Input>,
-    /// None after the member has stopped.
+    /// The member's loop; `None` after the member has stopped.
     turns: Option<Turns<R>>,
     hubs: Vec<HubTurns<R>>,
 }

@@ -32,7 +32,7 @@ pub type Recovery<F> = (Recovered, OpenSegment<F>);
 /// The images that large values are parts of.
 pub type Files<R> = MappedFiles<<<R as Runtime>::Disk as Disk>::File>;
 
-/// None if there is no log yet.
+/// Reads the member's state from its disk. Returns `None` if there is no log yet.
 pub async fn recover<R: Runtime>(
     rt: &R,
     mapped: &Files<R>,

@@ -36,7 +36,7 @@ pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
     }
 }
 
-/// In etcd's words.
+/// Logs a slow apply in etcd's words.
 pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
     let millis = |span: Span| format!("{}ms", span.as_millis());
     let line = Line::new("apply request took too long");

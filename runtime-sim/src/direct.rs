@@ -22,7 +22,7 @@ struct Turns {
 
 struct Alarm {
     key: Key,
-    /// By the member's clock.
+    /// When the next turn is due, by the member's clock.
     due: Moment,
     /// How often that clock had been changed when the alarm was set.
     clock_changes: u64,

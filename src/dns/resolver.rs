@@ -22,7 +22,7 @@ const UDP_MAX: u16 = 1232;
 pub struct Record {
     pub priority: u16,
     pub weight: u16,
-    /// Without the final dot.
+    /// The target's host name, without the final dot.
     pub host: String,
     pub port: u16,
 }

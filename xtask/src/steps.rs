@@ -15,7 +15,7 @@ pub type Run = fn(&Path) -> Result<(), Failure>;
 /// A step with its name.
 type Step = (&'static str, Run);
 
-/// In order of run time. None writes to the source tree; `--locked` keeps cargo from updating Cargo.lock.
+/// The quick checks, shortest first. None writes to the source tree; `--locked` keeps Cargo.lock as it is.
 const CHECKS: &[Step] = &[
     ("fmt", |root| cargo(root, &["fmt", "--all", "--check"])),
     ("tidy", tidy::run),

@@ -22,7 +22,7 @@ use source::Source;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fault {
     path: String,
-    /// From 1; 0 for the whole file.
+    /// The line's number, from 1; 0 for the whole file.
     line: usize,
     rule: &'static str,
     text: String,

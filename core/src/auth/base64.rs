@@ -14,7 +14,7 @@ pub fn encode(bytes: &[u8]) -> String {
     ENGINE.encode(bytes)
 }
 
-/// None if the text is no base64. Line ends are skipped, as Go's library does.
+/// Returns `None` if the text is no base64. Line ends are skipped, as Go's library does.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     ENGINE.decode(text.replace(['\r', '\n'], "")).ok()
 }

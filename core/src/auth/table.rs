@@ -88,7 +88,7 @@ impl Role {
         &self.record
     }
 
-    /// Ascending by key.
+    /// The role's permissions, sorted by key.
     pub fn permissions(&self) -> &[Permission] {
         &self.record.key_permission
     }
@@ -139,12 +139,12 @@ impl Table {
         self.roles.get(name.as_bytes())
     }
 
-    /// Ascending by name.
+    /// All users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = (&Bytes, &User)> {
         self.users.iter()
     }
 
-    /// Ascending by name.
+    /// All roles, sorted by name.
     pub fn roles(&self) -> impl Iterator<Item = (&Bytes, &Role)> {
         self.roles.iter()
     }

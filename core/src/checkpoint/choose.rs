@@ -44,7 +44,7 @@ pub enum ReadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub start: Start,
-    /// Its image is the file `db`.
+    /// Whether the checkpoint's image is the file `db`.
     pub is_backend: bool,
 }
 

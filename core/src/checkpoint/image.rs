@@ -19,7 +19,7 @@ const METAS: u64 = 2;
 #[derive(Debug)]
 pub struct Image {
     contents: Contents,
-    /// In the order of their pages: the buckets that are not inline, then the root bucket.
+    /// The trees, in the order of their pages: the buckets that are not inline, then the root bucket.
     trees: Vec<Tree>,
     /// The rows of the root bucket: names, and root pages or inline buckets.
     root: Vec<(Vec<u8>, Vec<u8>)>,

@@ -5,7 +5,7 @@ use super::{Damage, INDEX_MAX, Sink, Walk, page::u64_at};
 pub struct Located {
     /// The last entry applied to it, 0 for none.
     pub index: u64,
-    /// 0 if the file lacks it, as before etcd 3.5.
+    /// The term of the last applied entry; 0 if the file lacks it, as before etcd 3.5.
     pub term: u64,
     /// The file was changed after it was written: a running etcd commits transactions to it, and
     /// [`Image`](super::Image) writes it once.

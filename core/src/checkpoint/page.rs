@@ -81,7 +81,7 @@ impl Meta {
         out.resize(start + PAGE, 0);
     }
 
-    /// None if this is no sound meta page.
+    /// Returns `None` if this is no sound meta page.
     pub fn read(page: &[u8]) -> Option<Meta> {
         let meta = page.get(HEADER..HEADER + META)?;
         let (summed, sum) = meta.split_at_checked(META - 8)?;

@@ -103,7 +103,7 @@ pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
 /// The members as a snapshot names them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// Ascending by id.
+    /// The cluster's members, sorted by id.
     pub members: Vec<Member>,
     pub removed: BTreeSet<MemberId>,
     pub cluster_version: Option<String>,

@@ -62,7 +62,7 @@ impl<'a> Writes<'a> {
 #[derive(Default)]
 struct Intervals<'a> {
     points: BTreeSet<&'a [u8]>,
-    /// From start to end, the end excluded.
+    /// The start of each interval, and its end, which is excluded.
     spans: BTreeMap<&'a [u8], &'a [u8]>,
 }
 

@@ -11,7 +11,7 @@ pub struct Hashing {
 }
 
 impl Hashing {
-    /// 0 is the newest revision. [`ClientError::Compacted`] or [`ClientError::FutureRev`].
+    /// Starts to hash up to `revision`; 0 is the newest. Fails with [`ClientError::Compacted`] or [`ClientError::FutureRev`].
     pub fn new(view: &View, revision: i64) -> Result<Hashing, ClientError> {
         let hashing = store::Hashing::new(view.keyspace.clone(), revision)?;
         Ok(Hashing { revision: view.keyspace.revision(), hashing })

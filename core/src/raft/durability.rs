@@ -19,7 +19,7 @@ use detcd_proto::raftpb::{Entry, HardState, Message, SnapshotMetadata};
 pub struct Write {
     /// Consecutive; to be passed to `Raft::persisted`.
     pub number: u64,
-    /// Its contents are durable already. With it, the log behind its index is void.
+    /// A snapshot whose contents are durable already. It voids the log behind its index.
     pub restored: Option<SnapshotMetadata>,
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,

@@ -3,7 +3,7 @@ use super::Progress;
 use crate::MemberId;
 use alloc::vec::Vec;
 
-/// Ascending by id. A list, because each turn of a leader walks over it several times, and clusters are small.
+/// The progress of each peer, sorted by id. A list, because a leader walks it often, and clusters are small.
 #[derive(Clone, Debug)]
 pub struct Peers(Vec<(MemberId, Progress)>);
 

@@ -4,7 +4,7 @@ use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
 };
 
-/// Ascending by member, then type; shared with the views.
+/// The raised alarms, sorted by member, then type; shared with the views.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms(Arc<Vec<AlarmMember>>);
 

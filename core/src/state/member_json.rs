@@ -44,7 +44,7 @@ pub fn encode(described: &Described) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// None if it describes no member. Clients may name any id, also 0, which no member has.
+/// Returns `None` if the JSON describes no member. Clients may name any id, also 0, which no member has.
 pub fn decode(json: &[u8]) -> Option<Described> {
     let mut id = None;
     let mut member = Member {

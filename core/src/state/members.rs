@@ -4,7 +4,7 @@ use crate::{ClientError, Member, MemberId, SeededBug, SeededBugs, wal::LearnerLi
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use detcd_proto::{membershippb::Attributes, raftpb};
 
-/// Ascending by id; shared with the views.
+/// The cluster's members, sorted by id; shared with the views.
 #[derive(Clone, Debug)]
 pub struct Members {
     members: Arc<Vec<Member>>,

@@ -66,7 +66,7 @@ pub struct State {
 pub struct Applied {
     /// The id of the proposal; 0 if there is none.
     pub request: u64,
-    /// For the client that proposed it. The header has only the revision.
+    /// The answer for the client that proposed the entry. Its header has only the revision.
     pub outcome: Outcome,
     pub event: Event,
 }
@@ -87,7 +87,7 @@ pub enum Event {
     Alarm(AlarmChange),
     LeaseGranted(i64),
     LeaseRevoked(i64),
-    /// For the member's store of tokens.
+    /// A change that the member's store of tokens must apply.
     Tokens(TokenChange),
     /// The remaining TTLs of these leases were stored.
     LeasesCheckpointed(Vec<i64>),

@@ -6,9 +6,9 @@ use alloc::{collections::VecDeque, vec::Vec};
 
 #[derive(Clone, Debug)]
 pub(super) struct Compactions {
-    /// Oldest first.
+    /// The compactions that still have records to remove, oldest first.
     pub pending: VecDeque<Job>,
-    /// Ascending by bound.
+    /// The hashes of finished compactions, sorted by their revision.
     pub hashes: Vec<KeyspaceHash>,
     /// Maximum number of remembered hashes.
     pub hashes_max: usize,

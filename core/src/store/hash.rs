@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub struct Hashing {
     keyspace: Keyspace,
-    /// None if the hash is known.
+    /// Selects the records to hash; `None` if the hash is known.
     rule: Option<Rule>,
     /// Every change before this revision was visited.
     next: (i64, i64),

@@ -115,7 +115,7 @@ impl Keyspace {
         self.version_at(key, at).filter(|record| !record.is_tombstone())
     }
 
-    /// Ascending by key.
+    /// The pairs of `range` at revision `at`, sorted by key.
     pub fn range(&self, range: &KeyRange, at: i64) -> Pairs<'_> {
         Pairs(if range.is_single() {
             Inner::One(self.get(&range.start, at))
@@ -131,7 +131,7 @@ impl Keyspace {
         })
     }
 
-    /// Descending by key, in the newest state.
+    /// The newest pairs of `range`, from the last key to the first.
     pub fn range_backwards(&self, range: &KeyRange) -> impl Iterator<Item = &Record> {
         self.history.range_counted(before(range), within(range)).rev().map(|(version, _)| &version.0)
     }

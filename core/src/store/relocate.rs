@@ -45,7 +45,7 @@ impl StoredValue {
         (self.main, i64::from(self.sub))
     }
 
-    /// As many values as were saved, without a place. No record has their revision, so none is moved.
+    /// Loads one placeholder for each saved value. No record has their revision, so none is moved.
     pub(crate) fn load_absent(from: &mut Reader<'_>) -> Result<Vec<StoredValue>, Damaged> {
         const MOST: u64 = 1 << 28;
         let absent = StoredValue { main: i64::MAX, sub: 0, len: 0, offset: 0 };
@@ -56,7 +56,7 @@ impl StoredValue {
     }
 }
 
-/// None if the file ends before.
+/// Returns `None` if the file ends before the slice does.
 pub(super) fn slice(image: &Bytes, offset: u64, len: usize) -> Option<Bytes> {
     let start = usize::try_from(offset).ok()?;
     let end = start.checked_add(len)?;
@@ -66,7 +66,7 @@ pub(super) fn slice(image: &Bytes, offset: u64, len: usize) -> Option<Bytes> {
 #[derive(Clone, Debug)]
 pub(super) struct Relocation {
     image: Bytes,
-    /// Ascending by revision.
+    /// The values that are still to move, sorted by revision.
     values: IntoIter<StoredValue>,
     /// The revision of the last value that was moved.
     pub last: (i64, i64),

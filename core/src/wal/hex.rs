@@ -16,7 +16,7 @@ impl fmt::Display for Hex {
     }
 }
 
-/// None for anything but 16 such digits.
+/// Parses exactly 16 lowercase hexadecimal digits.
 pub fn parse(digits: &str) -> Option<u64> {
     if digits.len() != DIGITS {
         return None;

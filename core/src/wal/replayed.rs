@@ -50,7 +50,7 @@ pub struct Start {
 }
 
 impl Replayed {
-    /// 0 without entries.
+    /// The index of the last entry; 0 if there is none.
     pub fn last_index(&self) -> u64 {
         self.entries.last().map_or(0, |entry| entry.index)
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{SeededBug, View};
 
-/// So many bytes cost as much as reading a change.
+/// The number of bytes that cost as much as reading one change.
 const CHANGE_BYTES: usize = 128;
 
 pub enum Slice {

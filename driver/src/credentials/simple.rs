@@ -17,7 +17,7 @@ pub fn letters(secret: [u8; 32]) -> String {
     secret.chunks(2).map(letter).collect()
 }
 
-/// None if the token has another format.
+/// The log index in a simple token; `None` if the token has another format.
 pub fn index(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     index.bytes().all(|byte| byte.is_ascii_digit()).then(|| index.parse().ok())?

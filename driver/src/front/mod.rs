@@ -54,7 +54,7 @@ impl<R: Runtime> Node<R> {
         if self.latest().raft_status.is_learner { Err(ClientError::NotSupportedForLearner) } else { Ok(()) }
     }
 
-    /// For calls with the metadata `hasleader`.
+    /// Fails if this member knows no leader. Calls with the metadata `hasleader` ask for that.
     pub fn require_leader(&self) -> Result<(), ClientError> {
         match self.latest().raft_status.leader {
             Some(_) => Ok(()),

@@ -8,7 +8,7 @@ use crate::history::Operation;
 /// A history in Jepsen's model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recording {
-    /// In the order of their calls.
+    /// The operations, in the order of their calls.
     pub ops: Vec<Op>,
     /// Whether a read of nil means that there was no value, as in old logs. Elsewhere it means that the value is
     /// unknown.
@@ -54,7 +54,7 @@ impl Op {
 pub enum End {
     /// The operation took effect and returned this value.
     Ok(Value),
-    /// It had no effect.
+    /// The operation had no effect.
     Failed,
     /// It had no effect because of the data, as a comparison that did not hold.
     Refused,

@@ -203,7 +203,7 @@ pub(super) struct Registers;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Access {
-    /// With the value that was read, if it is known.
+    /// A read, with its result if that is known.
     Read(Value, Option<Value>),
     Write(Value, Value),
 }

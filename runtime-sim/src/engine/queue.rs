@@ -55,7 +55,7 @@ struct Tasks {
 }
 
 struct Entry {
-    /// None for tasks of the harness.
+    /// The member that owns the task; `None` for tasks of the harness.
     member: Option<Slot>,
     wakeup: Arc<Wakeup>,
     /// The task and its waker. None while it is polled, and in a free entry.

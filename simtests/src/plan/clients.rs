@@ -56,9 +56,9 @@ impl fmt::Display for ClientSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Contest {
-    /// It writes to a shared key.
+    /// The holder of the lock writes to a shared key.
     Lock,
-    /// It proclaims a value in its own key.
+    /// The leader proclaims a value in its own key.
     Election,
 }
 

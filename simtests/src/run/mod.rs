@@ -56,9 +56,9 @@ pub fn run_plan(plan: Plan, options: Options) -> Outcome {
 /// Where the random choices of a run come from.
 #[derive(Clone, Debug)]
 pub enum Choices {
-    /// From the seed.
+    /// Choices are drawn from the seed.
     Draw,
-    /// From the seed, and recorded.
+    /// Choices are drawn from the seed, and recorded.
     Record,
     /// From a recording, and from the seed where the run asks for other choices.
     Replay(RecordedChoices),

@@ -25,7 +25,7 @@ struct Machine {
     held: bool,
     /// A member has run here.
     used: bool,
-    /// Its member starts with --force-new-cluster.
+    /// Whether the member starts with --force-new-cluster.
     alone: bool,
 }
 

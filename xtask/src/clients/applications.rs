@@ -15,7 +15,7 @@ use crate::Failure;
 use crate::cargo::{release, target_dir};
 
 struct Application {
-    /// Its file in tests/applications.
+    /// The application's file in tests/applications.
     file: &'static str,
     language: Language,
     /// The rule of `jepsen-like serve` that it breaks.

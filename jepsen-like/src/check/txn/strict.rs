@@ -19,7 +19,7 @@ const ROUNDS_MAX: usize = 100;
 
 /// Transactions in chains: each had ended before the next one in its chain began.
 struct Chains {
-    /// By transaction: its chain, and its place there from 1 on.
+    /// The chain of each transaction, and its place there from 1 on.
     of: Vec<Option<(u32, u32)>>,
     count: usize,
 }

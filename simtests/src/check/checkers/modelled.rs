@@ -46,7 +46,7 @@ struct Sample {
 
 enum State {
     Published(Arc<StateUpdate>),
-    /// None if the file cannot be read.
+    /// The content of a stored file; `None` if it cannot be read.
     Stored(Option<Box<Backend>>),
 }
 

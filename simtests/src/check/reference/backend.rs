@@ -28,7 +28,7 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// None if the file is not a whole backend file.
+    /// Returns `None` if the file is not a whole backend file.
     pub fn read(file: &[u8]) -> Option<Backend> {
         let mut buckets = buckets(file)?;
         let mut rows = |name: &str| buckets.remove(name.as_bytes()).unwrap_or_default();

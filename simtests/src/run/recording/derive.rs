@@ -12,7 +12,7 @@ pub struct Flight {
     pub from: Slot,
     pub to: Slot,
     pub sent: u64,
-    /// None for a lost message.
+    /// The time of arrival; `None` for a lost message.
     pub arrived: Option<u64>,
     pub send_event: usize,
     pub deliver_event: Option<usize>,

@@ -99,7 +99,7 @@ pub struct Fault {
 /// One request of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// Its index in the history.
+    /// The operation's index in the history.
     pub id: usize,
     pub client: u32,
     pub member: Option<Slot>,

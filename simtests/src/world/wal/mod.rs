@@ -302,7 +302,7 @@ struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// None if it is malformed.
+    /// Returns `None` if the frame is malformed.
     fn read(body: &'a [u8]) -> Option<Frame<'a>> {
         let mut frame = Frame { kind: 0, data: &[] };
         fields(body, |number, field| match (number, field) {

@@ -24,7 +24,7 @@ pub const fn compacted(offset: i64) -> i64 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Revisions {
     pub newest: i64,
-    /// 0 before the first compaction.
+    /// The revision of the last compaction; 0 before the first compaction.
     pub compacted: i64,
 }
 
