@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_finding_decides_the_of_summary() {
+    fn the_worst_finding_decides_the_exit_code() {
         let fail = Verdict::Fail { checker: "log".into(), text: "m1 lost 3".into() };
         let (unknown, broken) = (Verdict::Unknown("tangled".into()), Verdict::Broken("oops".into()));
         let mut summary = Summary::default();

@@ -24,10 +24,10 @@ use std::{
 #[command(after_help = "\
 Examples:
   cargo etcdsim-bugs bugs --only commit_old_term --catches 3
-  cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/attempts.json
+  cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/found.json
   cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
                               compares guided search with random seeds
-  cargo etcdsim-bugs bugs --check simtests/museum/attempts.json
+  cargo etcdsim-bugs bugs --check simtests/museum/found.json
                               looks for the quick ones again; fails if one takes three times as many seeds")]
 pub struct Bugs {
     /// Only these bugs
