@@ -33,7 +33,7 @@ use self::report::{Findings, Summary};
 use self::round::Rounds;
 use self::shrink::MismatchAt;
 use self::step::Step;
-use crate::etcd::{Release, Target, TlsArgs, temp_folder};
+use crate::etcd::{Release, Target, TlsArgs, path, temp_folder};
 use crate::exit_code;
 use crate::rng::Rng;
 
@@ -121,8 +121,7 @@ pub async fn run(args: &DiffArgs) -> Result<ExitCode, String> {
             let seed = next.replace(next.get() + 1);
             let mut steps = steps_of_round(seed, &areas, calls_per_round.min(args.calls), release);
             if args.gateway {
-                let mut rng = Rng::new(!seed);
-                steps.iter_mut().for_each(|step| step.caller.gateway = rng.percent(33));
+                use_gateway(&mut steps, seed, args.tls.tls);
             }
             let found = rounds.run(&steps, |_, step, result| {
                 findings.borrow_mut().summary.add(step, result);
@@ -169,6 +168,18 @@ async fn describe(
     let again = rounds.run(&small.steps, |pair, step, _| lines.push(pair.describe(step))).await?;
     let mismatch = again.map_or(small.mismatch, |(_, mismatch)| mismatch);
     Ok(report::mismatch(seed, at, &lines, &mismatch))
+}
+
+/// Sends a third of the steps through the gateway.
+///
+/// While authentication is on, the gateway refuses a client whose certificate has a common name. So with TLS, the steps that
+/// clean up stay on gRPC: a short lease that is left over would expire at different times on the two servers.
+fn use_gateway(steps: &mut [Step], seed: u64, has_certificate: bool) {
+    let mut rng = Rng::new(!seed);
+    for step in steps {
+        let cleans_up = [path::LEASE_REVOKE, path::ALARM, path::AUTH_DISABLE].contains(&step.path());
+        step.caller.gateway = rng.percent(33) && !(has_certificate && cleans_up);
+    }
 }
 
 /// The steps of one round with `calls` calls.

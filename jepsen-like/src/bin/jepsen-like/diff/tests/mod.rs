@@ -62,6 +62,16 @@ fn the_same_seed_gives_the_same_workload() {
 }
 
 #[test]
+fn with_a_certificate_leases_are_not_revoked_through_the_gateway() {
+    for has_certificate in [false, true] {
+        let mut steps: Vec<Step> = Workload::new(5, &[Area::Lease], OLD).take(300).collect();
+        super::use_gateway(&mut steps, 5, has_certificate);
+        let has = |path| steps.iter().any(|step| step.caller.gateway && step.path() == path);
+        assert_eq!((has(path::LEASE_GRANT), has(path::LEASE_REVOKE)), (true, !has_certificate));
+    }
+}
+
+#[test]
 fn workloads_call_every_method() {
     let request_message: BTreeSet<&str> = (0..20)
         .flat_map(|seed| Workload::new(seed, Area::value_variants(), OLD).take(3000))
