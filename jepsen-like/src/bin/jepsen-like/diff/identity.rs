@@ -14,6 +14,8 @@ const FIRST_ID: u64 = 1 << 50;
 #[derive(Debug, Default)]
 pub struct Identity {
     members: Vec<pb::Member>,
+    /// The server's peer URL, unless it is the one that workloads name.
+    peer_url: Option<String>,
 }
 
 impl Identity {
@@ -27,13 +29,19 @@ impl Identity {
 
     pub fn of(mut members: Vec<pb::Member>) -> Identity {
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        Identity { members }
+        let peer_url = members.first().and_then(|member| member.peer_urls.first()).cloned();
+        Identity { members, peer_url }
+    }
+
+    /// A server that `diff` started with TLS. Its peer URL has another scheme.
+    pub fn with_tls() -> Identity {
+        Identity { members: Vec::new(), peer_url: Some(format!("https://{PEER_ADDRESS}")) }
     }
 
     /// Workloads name the peer URL of a server that `diff` starts. Replaces it by this server's own, so that every server
     /// finds the URL in use.
     pub fn address(&self, request: &mut DynamicMessage) {
-        let Some(own) = self.members.first().and_then(|member| member.peer_urls.first()) else { return };
+        let Some(own) = &self.peer_url else { return };
         each_value(request, &mut |value| {
             if let Value::String(text) = value
                 && text.split_once("://").is_some_and(|(_, address)| address == PEER_ADDRESS)

@@ -59,6 +59,8 @@ impl Rounds {
             for side in &mut pair.sides {
                 side.identity = Identity::ask(&side.server).await?;
             }
+        } else if matches!(self.targets[0], Target::Program { tls: true, .. }) {
+            pair.sides.iter_mut().for_each(|side| side.identity = Identity::with_tls());
         }
         let mut found = None;
         let mut may_diverge = false;

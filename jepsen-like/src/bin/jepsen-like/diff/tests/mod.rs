@@ -72,6 +72,18 @@ fn with_a_certificate_leases_are_not_revoked_through_the_gateway() {
 }
 
 #[test]
+fn a_server_with_tls_is_asked_to_add_its_own_url() {
+    let schema = Schema::new();
+    let add = |url: &str| {
+        let typed = pb::MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: false };
+        request(&schema, path::MEMBER_ADD, &typed)
+    };
+    let mut own = add("http://127.0.0.1:2380");
+    Identity::with_tls().address(&mut own);
+    assert_eq!(own, add("https://127.0.0.1:2380"));
+}
+
+#[test]
 fn workloads_call_every_method() {
     let request_message: BTreeSet<&str> = (0..20)
         .flat_map(|seed| Workload::new(seed, Area::value_variants(), OLD).take(3000))
