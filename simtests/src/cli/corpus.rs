@@ -93,7 +93,7 @@ fn add(folder: &Path, what: &[String], description: &str, to: &str) -> Result<u8
     let mut lines = Vec::new();
     for text in what {
         let Selected { token, flags, saved } =
-            select(text, Profile::Swarm, Engine::default(), RunFlags::default())?;
+            select(text, Profile::default(), Engine::default(), RunFlags::default())?;
         if flags.bug.is_some() {
             return Err(format!("{text}: a failure with a seeded bug does not belong into the corpus").into());
         }
@@ -151,7 +151,7 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     } else {
         for text in what {
             let Selected { token, flags, saved } =
-                select(text, Profile::Swarm, Engine::default(), RunFlags::default())?;
+                select(text, Profile::default(), Engine::default(), RunFlags::default())?;
             add(text.clone(), token, flags, saved.and_then(|saved| saved.run))?;
         }
     }

@@ -53,7 +53,7 @@ pub struct Run {
     #[arg(long)]
     keep_going: bool,
     /// The kind of runs: swarm, quick, disk, watch, lease, auth, members, space, restore, values
-    #[arg(long, default_value = "swarm", value_parser = str::parse::<Profile>)]
+    #[arg(long, default_value = "all", value_parser = str::parse::<Profile>)]
     profile: Profile,
     /// Which simulation to use
     #[arg(long, value_enum, default_value = "member")]

@@ -19,7 +19,7 @@ pub struct Subject {
     #[arg(value_name = "TOKEN|FILE|SEED")]
     pub what: String,
     /// The profile for a seed; tokens and files have their own
-    #[arg(long, default_value = "swarm", value_parser = str::parse::<Profile>)]
+    #[arg(long, default_value = "all", value_parser = str::parse::<Profile>)]
     pub profile: Profile,
     /// The simulation for a seed; tokens and files have their own
     #[arg(long, value_enum, default_value = "member")]

@@ -3,8 +3,10 @@ use std::{fmt, str::FromStr};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
-    /// Every seed draws its own size, settings, workload and subset of faults.
+    /// Seeds take turns among the areas of the other profiles, and combine them.
     #[default]
+    All,
+    /// Every seed draws its own size, settings, workload and subset of faults.
     Swarm,
     /// At most three members and short storms: many seeds in little time.
     Quick,
@@ -27,7 +29,8 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub const ALL: [Profile; 10] = [
+    pub const ALL: [Profile; 11] = [
+        Profile::All,
         Profile::Swarm,
         Profile::Quick,
         Profile::Disk,
@@ -42,11 +45,12 @@ impl Profile {
 
     /// Whether a seed keeps its plan within a version of tokens. Plans of the other profiles may change at any time.
     pub const fn keeps_meaning(self) -> bool {
-        !matches!(self, Profile::Space | Profile::Restore | Profile::Values)
+        !matches!(self, Profile::All | Profile::Space | Profile::Restore | Profile::Values)
     }
 
     pub const fn name(self) -> &'static str {
         match self {
+            Profile::All => "all",
             Profile::Swarm => "swarm",
             Profile::Quick => "quick",
             Profile::Disk => "disk",
@@ -62,7 +66,8 @@ impl Profile {
 
     pub const fn about(self) -> &'static str {
         match self {
-            Profile::Swarm => "everything, each seed with its own subset",
+            Profile::All => "the areas of all other profiles in turn, and several of them together",
+            Profile::Swarm => "a fixed set of members without users or quota, each seed with its own faults",
             Profile::Quick => "at most three members and short storms",
             Profile::Disk => "disks and power; the links are fine",
             Profile::Watch => "many watchers, deletes and compactions",

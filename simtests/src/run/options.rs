@@ -37,7 +37,7 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             engine: Engine::default(),
-            profile: Profile::Swarm,
+            profile: Profile::All,
             bugs: SeededBugs::NONE,
             trace: false,
             record: false,

@@ -1,4 +1,5 @@
 //! Draws the plan of a seed. A change here changes the meaning of seeds: raise `Engine::version` in `token`.
+mod areas;
 mod branch;
 mod burst;
 mod faults;
@@ -41,7 +42,7 @@ impl Profile {
     /// The plan of a seed.
     pub fn plan(self, seed: u64, bugs: SeededBugs) -> Plan {
         let mut plan = swarm::draw(seed, self, bugs);
-        profiles::adapt(&mut plan, self);
+        profiles::adapt(&mut plan, self, &mut Rng::split(seed, Concern::Plan, 1));
         let keeps_meaning = self.keeps_meaning();
         limits::draw(&mut plan, keeps_meaning, &mut Rng::split(seed, Concern::Plan, 30));
         let rng = &mut Rng::split(seed, Concern::Plan, 19);
@@ -59,6 +60,9 @@ impl Profile {
             plan.settings.advance_first_election = Rng::split(seed, Concern::Plan, 191).coin();
         }
         plan.checks_raft_spec = Rng::split(seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
+        if self == Profile::All {
+            areas::complete(&mut plan);
+        }
         plan
     }
 }

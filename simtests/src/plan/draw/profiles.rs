@@ -14,9 +14,9 @@ use detcd_runtime_sim::{Concern, Rng, links::Weather};
 /// The number of the last generator that may draw faults for a plan that has none on its disks.
 const LAST_DISK_GENERATOR: u64 = 16;
 
-pub fn adapt(plan: &mut Plan, profile: Profile) {
-    let rng = &mut Rng::split(plan.seed, Concern::Plan, 1);
+pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
     match profile {
+        Profile::All => super::areas::adapt(plan),
         Profile::Swarm | Profile::Quick => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),
