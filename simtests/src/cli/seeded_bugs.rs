@@ -8,7 +8,7 @@ use crate::{
     report::{files, seeded},
     run::Options,
     search::seeded_bugs::{
-        hunt::{AttemptsByBug, Effort, hunt, profile},
+        hunt::{AttemptsByBug, Effort, hunt},
         page::{Figures, page},
     },
 };
@@ -111,7 +111,7 @@ fn search(
     let options = |bug: SeededBug| {
         // `run` has checked that this build has them.
         let bugs = seeded(bug.name()).unwrap_or(SeededBugs::NONE);
-        vary(Options { engine: args.sim, profile: profile(bug), bugs, ..Options::default() })
+        vary(Options { engine: args.sim, bugs, ..Options::default() })
     };
     hunt(bugs, effort, options, |bug, caught| match caught {
         Ok(catch) => eprintln!(

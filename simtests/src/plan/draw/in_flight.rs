@@ -1,4 +1,4 @@
-//! Triggered faults for guided search: the leader changes, or cannot commit, while something is in flight. They come in
+//! Triggered faults for rare bugs: the leader changes, or cannot commit, while something is in flight. They come in
 //! a series, each after the cluster had time to recover from the one before.
 use super::{Scale, permanent, schedules, two_steps};
 use crate::plan::{
@@ -8,7 +8,7 @@ use crate::plan::{
     origin::Origin,
 };
 use detcd_core::Span;
-use detcd_runtime_sim::Rng;
+use detcd_runtime_sim::{Concern, Rng};
 
 /// Draws a fault for this election timeout, in nanoseconds. It is armed later.
 type Draw = fn(&mut Rng, u64) -> TriggeredFault;
@@ -38,6 +38,18 @@ const LIES: u64 = 5;
 
 /// Thousandths of the new runs with five members that follow figure 8 of the Raft paper.
 const FIGURE_8_PERMILLE: u64 = 300;
+
+/// Thousandths of the default profile's seeds that get a series.
+const SERIES_PERMILLE: u64 = 200;
+
+/// Adds a series to some plans. The others are left alone, since many faults hide some bugs.
+pub fn add_to_some(plan: &mut Plan) {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 221);
+    if rng.permille(SERIES_PERMILLE) {
+        add(plan, rng, 0, true);
+        plan.faults.sort_by_key(|fault| fault.at_ns);
+    }
+}
 
 /// Adds a series of one kind. A new run also gets the settings and the load that make its moments happen; in a branch
 /// of another run, the first fault is armed at once.

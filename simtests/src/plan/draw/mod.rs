@@ -9,6 +9,7 @@ mod limits;
 mod permanent;
 mod profiles;
 mod schedules;
+mod size;
 mod swarm;
 mod triggered;
 mod two_steps;
@@ -61,6 +62,7 @@ impl Profile {
         }
         plan.checks_raft_spec = Rng::split(seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
         if self == Profile::All {
+            in_flight::add_to_some(&mut plan);
             areas::complete(&mut plan);
         }
         plan

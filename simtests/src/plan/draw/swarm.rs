@@ -1,5 +1,5 @@
 //! The plan that every profile starts from: each seed draws its own size, settings, workload and subset of faults.
-use super::{Scale, faults, permanent, triggered};
+use super::{Scale, faults, permanent, size, triggered};
 use crate::plan::{
     Plan, UNBOUNDED_BYTES,
     auto_compaction::AutoCompaction,
@@ -54,6 +54,9 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         checks_raft_spec: false,
         branches: Branches::NONE,
     };
+    if profile == Profile::All {
+        size::reduce(&mut plan);
+    }
     let rng = &mut Rng::new(seed, Concern::Clocks);
     let drift_max = *rng.pick(&[0, 100, 50_000]);
     plan.clocks = clocks(rng, members, drift_max);

@@ -1,7 +1,6 @@
 //! Measures how many random seeds and how much CPU time it takes to find each seeded bug, several times with different
 //! seeds.
 use crate::{
-    plan::profile::Profile,
     run::{self, Options, Verdict, thread_cpu_ns},
     search::{explore::Search, shrink},
 };
@@ -66,28 +65,6 @@ impl Attempts {
 
 /// The attempts by the name of the bug.
 pub type AttemptsByBug = BTreeMap<String, Attempts>;
-
-/// The profile whose runs can reach the bug.
-pub fn profile(bug: SeededBug) -> Profile {
-    match bug {
-        SeededBug::AuthNotReplayedEqually | SeededBug::ReadonlyEntryKeepsIndex => Profile::Auth,
-        SeededBug::ConfchangeBeforeNoop
-        | SeededBug::LearnerRefusesVote
-        | SeededBug::PendingConfStuck
-        | SeededBug::PromotionNotPersisted
-        | SeededBug::PromoteUnstarted
-        | SeededBug::MemberupdatePromotes => Profile::Members,
-        SeededBug::RestoredLogIsWhole
-        | SeededBug::LearnerLimitAtPropose
-        | SeededBug::VotePromiseForgotten => Profile::Restore,
-        SeededBug::CompactsTooMuch | SeededBug::AlarmClearedAlone | SeededBug::AlarmOfTheDead => {
-            Profile::Space
-        }
-        SeededBug::ValuesMovedInOrder => Profile::Values,
-        SeededBug::IntervalWatchMissesFirst => Profile::Watch,
-        _ => Profile::Swarm,
-    }
-}
 
 /// Looks for these bugs. `on_attempt` is called after each attempt, with the number of seeds if it found nothing.
 pub fn hunt(

@@ -1,0 +1,32 @@
+//! Makes most runs of the default profile small. Bugs show in the moments after a fault, so a short run with the same
+//! faults finds them for less CPU time.
+use crate::plan::Plan;
+use detcd_core::Span;
+use detcd_runtime_sim::{Concern, Latency, Rng};
+
+/// Thousandths of the seeds that keep their full size, for bugs that need long logs or many requests at once.
+const FULL_PERMILLE: u64 = 60;
+
+/// Shortens the storm and thins the load. Faults are drawn afterwards, for the shorter storm.
+pub fn reduce(plan: &mut Plan) {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 220);
+    if rng.permille(FULL_PERMILLE) {
+        return;
+    }
+    // Requests overlap more with short timeouts. But leases have whole seconds, which cost hundreds of heartbeats then.
+    let election_ms = [60, 100, 250, 500][rng.weighted(&[1, 4, 5, 1])];
+    let before_ms = plan.settings.election.as_millis();
+    plan.settings.election = Span::millis(election_ms);
+    // etcd demands at least five heartbeats for each election timeout.
+    plan.settings.heartbeat = Span::millis(election_ms / 5);
+    plan.client_settings.timeout_ns = plan.client_settings.timeout_ns / before_ms * election_ms;
+    let storm_ms = (election_ms * rng.between(10, 20)).clamp(1_000, 6_000);
+    for watcher in &mut plan.watchers {
+        watcher.after_ns = watcher.after_ns / (plan.storm_ns / 1_000_000) * storm_ms;
+    }
+    plan.storm_ns = storm_ms * 1_000_000;
+    // All clients share one budget of requests. A request costs more with more members.
+    let requests = rng.between(150, 500) * 4 / (plan.settings.members as u64 + 1).max(3);
+    let pause_us = storm_ms * 1_000 * u64::from(plan.clients) / requests;
+    plan.client_settings.think = Latency::new(100, 2 * pause_us, 50, 50_000);
+}
