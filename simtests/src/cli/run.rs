@@ -52,7 +52,7 @@ pub struct Run {
     /// Go on after a failure
     #[arg(long)]
     keep_going: bool,
-    /// The kind of runs: swarm, quick, disk, watch, lease, auth, members, space, restore, values
+    /// The kind of runs: all, swarm, quick, disk, watch, lease, auth, members, space, restore, values
     #[arg(long, default_value = "all", value_parser = str::parse::<Profile>)]
     profile: Profile,
     /// Which simulation to use
@@ -96,7 +96,8 @@ Examples:
                                                         run until a seed finds this bug
 
 Profiles:
-  swarm    everything, each seed with its own subset    quick   at most three members and short storms
+  all      the other profiles in turn and together, with faults and checks that only this one has
+  swarm    fixed members without users or quota         quick   at most three members and short storms
   disk     disks and power; the links are fine          watch   many watchers, deletes and compactions
   lease    many leases                                  auth    users with permissions that change
   members  members are added, removed and replaced      space   a small quota, and automatic compaction

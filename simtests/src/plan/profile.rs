@@ -43,7 +43,15 @@ impl Profile {
         Profile::Values,
     ];
 
-    /// Whether a seed keeps its plan within a version of tokens. Plans of the other profiles may change at any time.
+    /// The version of the meaning of seeds, which tokens name. The default profile has its own, so that it can gain
+    /// faults while released tokens stay valid. Raise it whenever its plans are drawn in another way.
+    pub const fn version(self) -> u32 {
+        const OF_ALL: u32 = 7;
+        const RELEASED: u32 = 7;
+        if matches!(self, Profile::All) { OF_ALL } else { RELEASED }
+    }
+
+    /// Whether seeds keep the plans that they had in the first release.
     pub const fn keeps_meaning(self) -> bool {
         !matches!(self, Profile::All | Profile::Space | Profile::Restore | Profile::Values)
     }

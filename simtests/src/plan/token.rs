@@ -1,6 +1,6 @@
 //! Tokens: a run in one word.
 //!
-//! `9c1f-swarm-m7` is seed 0x9c1f, profile swarm, engine `m` (member), version 7 of the meaning of seeds. A token of
+//! `9c1f-all-m7` is seed 0x9c1f, profile all, engine `m` (member), version 7 of the meaning of seeds. A token of
 //! another version is rejected, since the seed would give another run.
 use crate::plan::{branch::Branches, profile::Profile};
 use clap::ValueEnum;
@@ -39,15 +39,6 @@ impl Engine {
             Engine::Queue => 'q',
         }
     }
-
-    /// The version of the meaning of seeds. Raise it whenever plans are drawn in another way.
-    pub const fn version(self) -> u32 {
-        match self {
-            Engine::Member => 7,
-            Engine::Replica => 7,
-            Engine::Queue => 7,
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +54,7 @@ pub struct Token {
 impl Token {
     /// A token of the current version.
     pub const fn now(seed: u64, profile: Profile, engine: Engine) -> Token {
-        Token { seed, profile, engine, version: engine.version(), branches: Branches::NONE }
+        Token { seed, profile, engine, version: profile.version(), branches: Branches::NONE }
     }
 
     /// Why this build cannot run this token, if so.
@@ -78,7 +69,7 @@ impl Token {
 
     /// Why this token is no longer valid, if so.
     pub fn outdated(&self) -> Option<String> {
-        let current = self.engine.version();
+        let current = self.profile.version();
         (self.version != current).then(|| {
             let (letter, name) = (self.engine.letter(), self.engine.name());
             format!(
@@ -101,9 +92,8 @@ impl FromStr for Token {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Token, String> {
-        let shape = || {
-            format!("{text} is no token: one looks like 9c1f-swarm-m7 (seed, profile, engine and version)")
-        };
+        let shape =
+            || format!("{text} is no token: one looks like 9c1f-all-m7 (seed, profile, engine and version)");
         let (text, branches) = match text.split_once('@') {
             Some((text, branches)) => (text, branches.parse()?),
             None => (text, Branches::NONE),
@@ -156,7 +146,7 @@ mod tests {
         assert_eq!(aims.to_string(), "9c1f-swarm-r7@0+5f@812345.1");
         let old: Token = "9c1f-swarm-m0".parse().unwrap();
         assert_eq!((old.seed, old.version), (0x9c1f, 0));
-        assert!(old.outdated().unwrap().contains(&format!("version m{}", Engine::Member.version())));
+        assert!(old.outdated().unwrap().contains(&format!("version m{}", Profile::Swarm.version())));
         for wrong in [
             "",
             "9c1f",

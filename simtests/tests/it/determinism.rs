@@ -61,18 +61,26 @@ fn members_run_on_the_queue_as_where_madsim_is_missing() {
     assert_eq!((&one.verdict, one.digest), (&Verdict::Clean, two.digest));
 }
 
-/// Tokens of one version must keep their meaning.
+/// The version of these profiles, and a hash of the plans of their first seeds.
+fn meaning(profiles: &[Profile], seeds: u64) -> String {
+    let plans_of =
+        |profile: Profile| (0..seeds).map(move |seed| profile.plan(seed, SeededBugs::NONE).to_string());
+    let plans: String = profiles.iter().copied().flat_map(plans_of).collect();
+    format!("m{} {:016x}", profiles[0].version(), StableHasher::of(plans.as_bytes()))
+}
+
 #[test]
-fn seeds_keep_their_meaning_within_a_version() {
-    let plans: String = Profile::ALL
-        .into_iter()
-        .filter(|profile| profile.keeps_meaning())
-        .flat_map(|profile| (0..64).map(move |seed| profile.plan(seed, SeededBugs::NONE).to_string()))
-        .collect();
-    let meaning = format!("m{} {:016x}", Engine::Member.version(), StableHasher::of(plans.as_bytes()));
+fn released_tokens_keep_their_meaning() {
+    let released: Vec<Profile> = Profile::ALL.into_iter().filter(|profile| profile.keeps_meaning()).collect();
+    assert_eq!(meaning(&released, 64), "m7 5803609768467321", "plans are drawn or printed in another way");
+}
+
+#[test]
+fn seeds_of_the_default_profile_keep_their_meaning_within_a_version() {
     assert_eq!(
-        meaning, "m7 5803609768467321",
-        "plans are drawn in another way, or printed in another way. If drawn: raise Engine::version in \
-         simtests/src/plan/token.rs, so that old tokens are refused. Then write down here what seeds mean now"
+        meaning(&[Profile::All], 500),
+        "m7 0",
+        "plans are drawn in another way, or printed in another way. If drawn: raise Profile::version, so that old \
+         tokens are refused. Then write down here what seeds mean now"
     );
 }

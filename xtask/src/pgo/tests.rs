@@ -75,7 +75,7 @@ fn a_failed_build_names_its_cause_and_leaves_nothing() {
 fn a_simulator_without_a_summary_has_failed() {
     let folder = folder("seeds");
     let error = workload::etcdsim(Path::new("false"), &folder.0, &Stop::default(), SEEDS[0]).unwrap_err();
-    assert!(error.starts_with("`etcdsim run --sim replica --profile swarm "), "{error}");
+    assert!(error.starts_with("`etcdsim run --sim member --profile all "), "{error}");
 }
 
 #[test]

@@ -17,17 +17,18 @@ const KEYS: u32 = 100_000;
 
 /// Simulation, profile and number of seeds.
 pub const SEEDS: &[(&str, &str, u32)] = &[
-    ("replica", "swarm", 120),
-    ("member", "swarm", 40),
-    ("replica", "quick", 14),
-    ("replica", "disk", 14),
-    ("replica", "watch", 14),
-    ("replica", "lease", 14),
-    ("replica", "auth", 14),
-    ("replica", "members", 14),
-    ("replica", "space", 14),
-    ("replica", "restore", 14),
-    ("replica", "values", 14),
+    ("member", "all", 330),
+    ("replica", "all", 110),
+    ("replica", "swarm", 4),
+    ("replica", "quick", 4),
+    ("replica", "disk", 4),
+    ("replica", "watch", 4),
+    ("replica", "lease", 4),
+    ("replica", "auth", 4),
+    ("replica", "members", 4),
+    ("replica", "space", 4),
+    ("replica", "restore", 4),
+    ("replica", "values", 4),
 ];
 
 /// Runs the program at `path`, with its data and logs in `folder`.

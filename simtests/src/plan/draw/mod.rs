@@ -1,4 +1,4 @@
-//! Draws the plan of a seed. A change here changes the meaning of seeds: raise `Engine::version` in `token`.
+//! Draws the plan of a seed. A change here changes the meaning of seeds: raise `Profile::version`.
 mod areas;
 mod branch;
 mod burst;
