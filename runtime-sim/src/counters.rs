@@ -22,20 +22,19 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Returns the new count.
-    pub fn add(&mut self, name: &'static str, n: u64) -> u64 {
+    pub fn add(&mut self, name: &'static str, n: u64) {
         if self.shown.get().is_none()
             && let Some((known, count)) = self.counts.get_mut(usize::from(self.recent[recent_place(name)]))
             && std::ptr::eq(*known, name)
         {
             *count += n;
-            return *count;
+            return;
         }
-        self.find_and_add(name, n)
+        self.find_and_add(name, n);
     }
 
     #[cold]
-    fn find_and_add(&mut self, name: &'static str, n: u64) -> u64 {
+    fn find_and_add(&mut self, name: &'static str, n: u64) {
         self.shown.take();
         let place = *self.places.entry(name).or_insert(self.counts.len());
         if place == self.counts.len() {
@@ -46,7 +45,6 @@ impl Counters {
         *known = name;
         *count += n;
         self.recent[recent_place(name)] = u16::try_from(place).unwrap_or(0);
-        *count
     }
 
     pub fn all(&self) -> &BTreeMap<&'static str, u64> {

@@ -60,7 +60,6 @@ impl WorldHandle {
             budget: setup.budget,
             violations: Vec::new(),
             counts: Counters::default(),
-            news: None,
             over: false,
             is_calm: false,
             record_life: None,

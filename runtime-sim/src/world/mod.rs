@@ -166,9 +166,6 @@ pub struct Violation {
     pub event: u64,
 }
 
-/// [`World::take_news`] returns a name only while its count is at most this.
-const NEWS_MAX: u64 = 4;
-
 pub struct World {
     time: Time,
     pub(crate) members: Vec<Machine>,
@@ -196,8 +193,6 @@ pub struct World {
     budget: u64,
     violations: Vec<Violation>,
     counts: Counters,
-    /// The names of counts that were still low when they grew, since `take_news`. None unless a guided search asks.
-    news: Option<Vec<&'static str>>,
     over: bool,
     /// The phase of faults is over: nothing may fail any more.
     pub is_calm: bool,
@@ -285,19 +280,8 @@ impl World {
 
     pub fn count_many(&mut self, what: &'static str, n: u64) {
         if n > 0 {
-            let count = self.counts.add(what, n);
-            if let Some(news) = &mut self.news
-                && count <= NEWS_MAX
-            {
-                news.push(what);
-            }
+            self.counts.add(what, n);
         }
-    }
-
-    /// Takes the names that were counted since the last call, for the first few times each. The first call returns
-    /// nothing.
-    pub fn take_news(&mut self) -> Vec<&'static str> {
-        self.news.replace(Vec::new()).unwrap_or_default()
     }
 
     pub fn counts(&self) -> &BTreeMap<&'static str, u64> {

@@ -4,7 +4,6 @@ mod corpus;
 mod coverage;
 mod exit;
 mod explain;
-mod explore;
 mod merge;
 mod old_names;
 mod pool;

@@ -92,16 +92,6 @@ impl Pool {
     pub fn run(
         &self,
         task: impl Fn(u64) -> Option<Task> + Sync,
-        each: impl FnMut(TaskResult) -> Result<(), String>,
-    ) -> Result<(), String> {
-        self.run_by(task, Task::run_plan, each)
-    }
-
-    /// Like [`Pool::run`], with `run` to run a task. With one job, `run` returns before the next task is chosen.
-    pub fn run_by(
-        &self,
-        task: impl Fn(u64) -> Option<Task> + Sync,
-        run: impl Fn(&Task) -> Outcome + Sync,
         mut each: impl FnMut(TaskResult) -> Result<(), String>,
     ) -> Result<(), String> {
         let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -112,7 +102,7 @@ impl Pool {
                 }
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 let Some(task) = task(number) else { return };
-                let outcome = run(&task);
+                let outcome = task.run_plan();
                 let again = is_chosen(task.seed, self.verify).then(|| task.run_plan());
                 let bad = matches!(outcome.verdict, Verdict::Fail { .. } | Verdict::Broken(_))
                     || again.as_ref().is_some_and(|again| difference(&outcome, again).is_some());

@@ -49,7 +49,7 @@ Examples:
 A token is seed, profile, engine and version: 9c1f-all-m7 is seed 0x9c1f of the profile all in the member simulation
 (m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 7 of the meaning of
 seeds. Tokens of other versions are rejected. A file holds the plan and its random choices, and is replayed from them.
-9c1f-all-m7@812345.5f is a branch that `run --explore` found: it leaves that run after 812,345 microseconds.
+9c1f-all-m7@812345.5f is a branch, as `run --explore` makes them: it leaves that run after 812,345 microseconds.
 
 A directory has the recording of a member. It is played by the core of this version, which must decide as the recorded one \
 did. --trace, --html and --export work as for a run; a page has the last 20,000 events.

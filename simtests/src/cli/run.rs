@@ -2,20 +2,21 @@
 use super::{
     args::{self, Form, Seeds, Shard},
     exit::{self, Error},
-    explore::SharedSearch,
     pool::{Pool, Task, TaskResult},
 };
 use crate::{
     plan::{
         Plan,
+        branch::Branches,
         profile::Profile,
         token::{Engine, parse_seed},
     },
-    report::{Failure, Mode, Progress, RunFlags, Summary, files},
+    report::{Failure, Mode, Progress, RunFlags, SavedRun, Summary, files},
     run::{self, Choices, Options},
     search::shrink,
 };
 use clap::Args;
+use detcd_runtime_sim::RecordedChoices;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -42,8 +43,7 @@ pub struct Run {
     /// Start no more seeds after this time: 90s, 10m, 1h30m
     #[arg(long, value_name = "TIME", value_parser = args::duration)]
     time: Option<Duration>,
-    /// Guided search: prefer rare combinations of faults, and branch off runs that reach something new. --seeds counts
-    /// runs then
+    /// Give most seeds more faults
     #[arg(long, conflicts_with = "no_aim")]
     explore: bool,
     /// How many seeds at the same time [default: one per core]
@@ -90,7 +90,7 @@ Examples:
   cargo etcdsim run --seeds 1000 --verify 5             one seed in twenty is run twice and must be the same
   cargo etcdsim run --profile quick --seeds 10000       small clusters and short runs
   cargo etcdsim run --sim replica --seeds 10000         the faster simulation
-  cargo etcdsim run --explore --time 10m                guided search, for failures that need several faults
+  cargo etcdsim run --explore --time 10m                more faults in each run
   cargo etcdsim run --time 1h --out out --shrink 60s    and shrink each kind of failure
   cargo etcdsim-bugs run --seeds 1000 --seeded-bug vote_no_sync
                                                         run until a seed finds this bug
@@ -136,19 +136,14 @@ impl Run {
 
         let task = |number: u64| {
             let index = number.checked_mul(shard.of)?.checked_add(shard.index)?;
-            (index < seeds.count).then(|| Task { seed: seeds.first.wrapping_add(index), options, run: None })
+            let seed = seeds.first.wrapping_add(index);
+            let run = self.explore.then(|| {
+                let plan = run::plan(seed, options).branched(Branches::exploring(seed, self.profile));
+                Box::new(SavedRun { plan, choices: RecordedChoices::default() })
+            });
+            (index < seeds.count).then_some(Task { seed, options, run })
         };
-        if self.explore {
-            let first = seeds.first.wrapping_add(shard.index);
-            let search = SharedSearch::new(first, shard.of, options);
-            pool.run_by(
-                |number| (number < ours).then(|| search.choose()),
-                |task| search.run(task),
-                |done| reporter.report(&done),
-            )?;
-        } else {
-            pool.run(task, |done| reporter.report(&done))?;
-        }
+        pool.run(task, |done| reporter.report(&done))?;
         reporter.progress.clear();
         let mut summary = reporter.summary;
         pool.finish(&mut summary);

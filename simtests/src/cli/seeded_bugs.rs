@@ -26,7 +26,7 @@ Examples:
   cargo etcdsim-bugs bugs --only commit_old_term --catches 3
   cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/found.json
   cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
-                              compares guided search with random seeds
+                              compares `run --explore` with plain seeds
   cargo etcdsim-bugs bugs --check simtests/museum/found.json
                               looks for the quick ones again; fails if one takes three times as many seeds")]
 pub struct Bugs {
@@ -53,10 +53,10 @@ pub struct Bugs {
     /// Maximum number of seeds for one catch without triggered faults [default: --budget]
     #[arg(long, value_name = "SEEDS")]
     unaimed_budget: Option<u64>,
-    /// Also compare the CPU time of random seeds with that of guided search (`run --explore`) for these
+    /// Also compare the CPU time of plain seeds with that of `run --explore` for these
     #[arg(long, value_name = "BUG", value_delimiter = ',', value_parser = SeededBug::ALL.map(SeededBug::name))]
     explored: Vec<String>,
-    /// Add the figures of an earlier hunt for other bugs. --explored takes those of random seeds from it
+    /// Add the figures of an earlier hunt for other bugs. --explored takes those of plain seeds from it
     #[arg(long, value_name = "FILE")]
     with: Option<PathBuf>,
     /// Write the results as Markdown

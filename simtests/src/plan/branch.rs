@@ -1,4 +1,5 @@
 //! Branches: a run that is equal to another one up to a time, and then makes other choices.
+use super::profile::Profile;
 use detcd_runtime_sim::{Event, World, choices};
 use serde::{Deserialize, Serialize};
 use std::{fmt, ops::Deref, str::FromStr};
@@ -41,6 +42,15 @@ impl Branches {
     /// The most branches of a run. The limit keeps tokens short.
     pub const MAX: usize = 8;
     pub const NONE: Branches = Branches { all: [Branch::NONE; Branches::MAX], len: 0 };
+
+    /// The branch that `run --explore` gives a seed: it begins at once, with more faults. A quarter of the seeds get
+    /// none, since faults hide some bugs.
+    pub fn exploring(seed: u64, profile: Profile) -> Branches {
+        // Faults that aim can need more members and a longer storm than a quick run has.
+        let aims = seed % 4 > 1 && profile != Profile::Quick;
+        let branches = Branches::NONE.with(Branch { at_us: 0, seed, aims });
+        branches.filter(|_| !seed.is_multiple_of(4)).unwrap_or_default()
+    }
 
     /// Adds a branch after the others. None if there are too many, or if it is not the last.
     #[must_use]

@@ -29,8 +29,7 @@ use crate::{
 };
 use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
-    HAS_MADSIM, Keep, Observer, RecordedChoices, World, WorldHandle, choices, perform, perform_queued,
-    perform_tasks,
+    HAS_MADSIM, Keep, RecordedChoices, World, WorldHandle, choices, perform, perform_queued, perform_tasks,
 };
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
@@ -74,29 +73,7 @@ pub struct RecordedRun {
     pub diverged: Option<String>,
 }
 
-pub fn run_plan_with(plan: Plan, options: Options, source: Choices) -> RecordedRun {
-    run_observed(None, plan, options, source)
-}
-
-/// Runs a plan with one more observer, which must not change the run.
-pub(crate) fn run_plan_seen_by(
-    observer: Option<impl Observer + 'static>,
-    plan: Plan,
-    options: Options,
-    source: Choices,
-) -> RecordedRun {
-    let add = observer.map(|observer| -> AddObserver { Box::new(|world| world.add_observer(observer)) });
-    run_observed(add, plan, options, source)
-}
-
-type AddObserver = Box<dyn FnOnce(&mut World) + Send>;
-
-fn run_observed(
-    add_observer: Option<AddObserver>,
-    mut plan: Plan,
-    options: Options,
-    source: Choices,
-) -> RecordedRun {
+pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> RecordedRun {
     let (seed, branches) = (plan.seed, plan.branches);
     plan.settings.bugs = options.bugs;
     let broken = |why| {
@@ -117,7 +94,7 @@ fn run_observed(
             Choices::Draw | Choices::Replay(_) => choices::draw(),
         }
         async move {
-            let (mut outcome, evidence) = simulate(plan, options, add_observer).await;
+            let (mut outcome, evidence) = simulate(plan, options).await;
             outcome.cpu_ns = thread_cpu_ns() - begun;
             (outcome, evidence, choices::finish())
         }
@@ -140,7 +117,7 @@ fn run_observed(
 }
 
 /// The CPU time of this thread, in nanoseconds.
-pub(crate) fn thread_cpu_ns() -> u64 {
+fn thread_cpu_ns() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let (seconds, nanos) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
     seconds.unwrap_or(0) * 1_000_000_000 + nanos.unwrap_or(0)
@@ -184,7 +161,7 @@ impl Evidence {
 }
 
 /// Runs the plan inside a simulated world.
-async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver>) -> (Outcome, Evidence) {
+async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let keep = match (options.record, options.trace) {
         (true, _) => Keep::Events,
         (false, true) => Keep::Text,
@@ -202,9 +179,6 @@ async fn simulate(plan: Plan, options: Options, add_observer: Option<AddObserver
         begin(&harness, initial_data.as_ref(), options, world);
         for &branch in harness.plan.branches.iter() {
             world.after(branch.at_ns(), move |world| branch.begin(world));
-        }
-        if let Some(add_observer) = add_observer {
-            add_observer(world);
         }
     });
     actors::start(&harness);

@@ -6,7 +6,7 @@ const SEARCH: [&str; 9] =
     ["run", "--explore", "--profile", "quick", "--jobs", "1", "--progress", "none", "--keep-going"];
 
 #[test]
-fn a_search_is_deterministic() {
+fn exploring_is_deterministic() {
     let search = || text(&etcdsim(&[&SEARCH[..], &["--seeds", "12"]].concat()).stdout);
     let last = |text: String| text.lines().last().map(str::to_owned);
     let one = search();
@@ -15,7 +15,7 @@ fn a_search_is_deterministic() {
 }
 
 #[test]
-fn each_failure_of_a_search_can_be_replayed() {
+fn each_failure_of_a_branch_can_be_replayed() {
     let folder = Folder::new("explore");
     let out = folder.file("found");
     let searched = etcdsim(&[&SEARCH[..], &["--seeds", "12", "--canary", "3000", "--out", &out]].concat());

@@ -1,6 +1,7 @@
 //! All integration tests of this crate are one program: each more would link everything once more.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod branches;
 mod canary;
 mod checkers;
 mod cli;

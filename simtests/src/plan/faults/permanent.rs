@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The last fault of the storm. It hits the leader.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FinalFault {
     #[default]
     None,
@@ -15,17 +15,6 @@ pub enum FinalFault {
     /// The leader hears nothing any more, and is still heard.
     #[serde(rename = "Deafens")]
     DeafenLeader,
-}
-
-/// Shows the names of saved plans: guided search hashes this text, so its choices depend on it.
-impl fmt::Debug for FinalFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            FinalFault::None => "None",
-            FinalFault::KillLeader => "Beheads",
-            FinalFault::DeafenLeader => "Deafens",
-        })
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

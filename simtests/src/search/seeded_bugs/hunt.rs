@@ -1,8 +1,9 @@
 //! Measures how many random seeds and how much CPU time it takes to find each seeded bug, several times with different
 //! seeds.
 use crate::{
-    run::{self, Options, Verdict, thread_cpu_ns},
-    search::{explore::Search, shrink},
+    plan::branch::Branches,
+    run::{self, Options, Verdict},
+    search::shrink,
 };
 use detcd_core::SeededBug;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub struct Effort {
     pub jobs: usize,
     /// How long to shrink the first failure.
     pub shrink: Option<Duration>,
-    /// Whether to use guided search instead of one seed after another.
+    /// Whether seeds get the faults of `run --explore`.
     pub explores: bool,
 }
 
@@ -87,8 +88,7 @@ pub fn hunt(
                     let bug = bugs[item / effort.catches as usize];
                     let attempt = (item % effort.catches as usize) as u64;
                     let options = options(bug);
-                    let catch = if effort.explores { catch_by_search } else { catch };
-                    let caught = catch(attempt * STRIDE, effort.seeds_max, options);
+                    let caught = catch(attempt * STRIDE, effort, options);
                     on_attempt(bug, caught.as_ref().map_err(|_| effort.seeds_max));
                     let smallest = match (&caught, effort.shrink) {
                         (Ok(catch), Some(budget)) if attempt == 0 => smallest(catch.seed, options, budget),
@@ -121,31 +121,15 @@ struct Missed {
 }
 
 /// Runs seeds until one fails.
-fn catch(from: u64, seeds_max: u64, options: Options) -> Result<Catch, Missed> {
+fn catch(from: u64, effort: Effort, options: Options) -> Result<Catch, Missed> {
     let mut cpu_ns = 0;
-    for seed in from..from + seeds_max {
-        let outcome = run::run(seed, options);
+    for seed in from..from + effort.seeds_max {
+        let branches =
+            if effort.explores { Branches::exploring(seed, options.profile) } else { Branches::NONE };
+        let outcome = run::run_plan(run::plan(seed, options).branched(branches), options);
         cpu_ns += outcome.cpu_ns;
         if let Verdict::Fail { checker, .. } = outcome.verdict {
             return Ok(Catch { seed, seeds: seed - from + 1, cpu_ns, checker });
-        }
-    }
-    Err(Missed { cpu_ns })
-}
-
-/// Searches until a run fails. The CPU time that the search itself takes counts, too.
-fn catch_by_search(from: u64, runs_max: u64, options: Options) -> Result<Catch, Missed> {
-    let (mut search, mut cpu_ns) = (Search::new(from, 1, options), 0);
-    for number in 1..=runs_max {
-        let began = thread_cpu_ns();
-        let attempt = search.choose();
-        cpu_ns += thread_cpu_ns() - began;
-        let (outcome, sightings) = attempt.run(options);
-        let ended = thread_cpu_ns();
-        search.learn(attempt, outcome.events, sightings);
-        cpu_ns += outcome.cpu_ns + thread_cpu_ns() - ended;
-        if let Verdict::Fail { checker, .. } = outcome.verdict {
-            return Ok(Catch { seed: attempt.seed, seeds: number, cpu_ns, checker });
         }
     }
     Err(Missed { cpu_ns })

@@ -18,7 +18,7 @@ pub struct Figures {
     /// Results by consequences only, with triggered faults and without.
     pub aimed: AttemptsByBug,
     pub unaimed: AttemptsByBug,
-    /// Results of random seeds and of a search, measured together.
+    /// Results of plain seeds and of `run --explore`, measured together.
     #[serde(default, skip_serializing_if = "AttemptsByBug::is_empty")]
     pub random: AttemptsByBug,
     #[serde(default, skip_serializing_if = "AttemptsByBug::is_empty")]
@@ -85,16 +85,16 @@ pub fn page(figures: &Figures, engine: &str) -> String {
     page
 }
 
-/// The part about guided search. Runs differ in length, so CPU time is compared.
+/// The part about `run --explore`. Runs differ in length, so CPU time is compared.
 fn explored(figures: &Figures) -> String {
-    let mut part = "\n## What guided search is worth\n\n\
-         CPU seconds for one catch, by random seeds and by `run --explore`, on the same machine.\n\n\
-         | bug | runs, random | runs, guided | CPU s, random | CPU s, guided | gain |\n|---|---:|---:|---:|---:|---:|\n"
+    let mut part = "\n## What more faults are worth\n\n\
+         CPU seconds for one catch, by plain seeds and by `run --explore`, on the same machine.\n\n\
+         | bug | runs, plain | runs, more faults | CPU s, plain | CPU s, more faults | gain |\n|---|---:|---:|---:|---:|---:|\n"
         .to_owned();
     let mut sums = [0.0; 2];
-    for (name, guided) in &figures.explored {
+    for (name, explored) in &figures.explored {
         let Some(random) = figures.random.get(name) else { continue };
-        let (runs, times) = ([seeds(random), seeds(guided)], [cpu_seconds(random), cpu_seconds(guided)]);
+        let (runs, times) = ([seeds(random), seeds(explored)], [cpu_seconds(random), cpu_seconds(explored)]);
         let [Some(slow), Some(fast)] = times else { continue };
         (sums[0], sums[1]) = (sums[0] + slow, sums[1] + fast);
         let gain = slow / fast;

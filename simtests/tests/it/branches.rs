@@ -1,6 +1,6 @@
-//! Branches and searches, with whole runs.
-use super::*;
-use crate::{
+//! Branches, with whole runs.
+use detcd_runtime_sim::HAS_MADSIM;
+use detcd_simtests::{
     plan::faults::{Fault, TriggeredFault},
     plan::{
         Plan,
@@ -8,9 +8,8 @@ use crate::{
         profile::Profile,
         token::{Engine, Token},
     },
-    run::{self, Choices, Options, Verdict},
+    run::{self, Choices, Options},
 };
-use detcd_runtime_sim::HAS_MADSIM;
 
 fn options(engine: Engine) -> Options {
     Options { engine, profile: Profile::Quick, trace: true, ..Options::default() }
@@ -41,7 +40,7 @@ fn a_branch_is_equal_up_to_its_time_and_replays_exactly() {
     for engine in engines.into_iter().filter(|&engine| engine != Engine::Member || HAS_MADSIM) {
         let options = options(engine);
         for seed in 0..4 {
-            let run = |branches| Attempt { seed, branches }.run(options).0;
+            let run = |branches| run::run_plan(run::plan(seed, options).branched(branches), options);
             let straight = run(Branches::NONE);
             assert_eq!(straight.digest, run::run(seed, Options { trace: false, ..options }).digest);
             let one = run(branches(&[(400_000, 1)]));
@@ -94,25 +93,4 @@ fn faults_that_aim_come_after_the_branch() {
         assert_eq!(new.check(), Ok(()));
         assert!(!new.triggered_faults.is_empty());
     }
-}
-
-#[test]
-fn a_search_depends_on_its_results_alone() {
-    let options = Options { trace: false, ..options(Engine::Replica) };
-    let search = || {
-        let mut search = Search::new(7, 1, options);
-        let run = |_| {
-            let attempt = search.choose();
-            let (outcome, sightings) = attempt.run(options);
-            assert_eq!(outcome.verdict, Verdict::Clean, "{attempt:?}");
-            search.learn(attempt, outcome.events, sightings);
-            attempt
-        };
-        (0..25).map(run).collect::<Vec<Attempt>>()
-    };
-    let attempts = search();
-    assert_eq!(attempts, search());
-    let is_new = |attempt: &&Attempt| attempt.branches.iter().all(|branch| branch.at_us == 0);
-    let new = attempts.iter().filter(is_new).count();
-    assert!(new > 1 && new < attempts.len(), "{new} new seeds, and the others are branches");
 }
