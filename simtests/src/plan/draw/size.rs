@@ -5,14 +5,18 @@ use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Latency, Rng};
 
 /// Thousandths of the seeds that keep their full size, for bugs that need long logs or many requests at once.
-const FULL_PERMILLE: u64 = 60;
+const FULL_PERMILLE: u64 = 50;
 
-/// Shortens the storm and thins the load. Faults are drawn afterwards, for the shorter storm.
-pub fn reduce(plan: &mut Plan) {
-    let rng = &mut Rng::split(plan.seed, Concern::Plan, 220);
-    if rng.permille(FULL_PERMILLE) {
+fn is_full(plan: &Plan) -> bool {
+    Rng::split(plan.seed, Concern::Plan, 222).permille(FULL_PERMILLE)
+}
+
+/// Shortens the storm. Faults are drawn afterwards, for the shorter one.
+pub fn shorten(plan: &mut Plan) {
+    if is_full(plan) {
         return;
     }
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 220);
     // Requests overlap more with short timeouts. But leases have whole seconds, which cost hundreds of heartbeats then.
     let election_ms = [60, 100, 250, 500][rng.weighted(&[1, 4, 5, 1])];
     let before_ms = plan.settings.election.as_millis();
@@ -25,8 +29,18 @@ pub fn reduce(plan: &mut Plan) {
         watcher.after_ns = watcher.after_ns / (plan.storm_ns / 1_000_000) * storm_ms;
     }
     plan.storm_ns = storm_ms * 1_000_000;
-    // All clients share one budget of requests. A request costs more with more members.
-    let requests = rng.between(150, 500) * 4 / (plan.settings.members as u64 + 1).max(3);
-    let pause_us = storm_ms * 1_000 * u64::from(plan.clients) / requests;
+}
+
+/// Gives all clients one budget of requests, once their number and the length of the storm are known.
+pub fn thin_load(plan: &mut Plan) {
+    if is_full(plan) {
+        return;
+    }
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 223);
+    // A request costs more with more members, and with a checkpoint after every few entries.
+    let cost =
+        (plan.settings.members as u64 + 1).max(3) * if plan.settings.snapshot_count < 10 { 2 } else { 1 };
+    let requests = rng.between(150, 500) * 4 / cost;
+    let pause_us = plan.storm_ns / 1_000 * u64::from(plan.clients) / requests;
     plan.client_settings.think = Latency::new(100, 2 * pause_us, 50, 50_000);
 }

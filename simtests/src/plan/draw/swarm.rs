@@ -55,7 +55,7 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         branches: Branches::NONE,
     };
     if profile == Profile::All {
-        size::reduce(&mut plan);
+        size::shorten(&mut plan);
     }
     let rng = &mut Rng::new(seed, Concern::Clocks);
     let drift_max = *rng.pick(&[0, 100, 50_000]);
