@@ -81,33 +81,49 @@ impl<R: Runtime> Node<R> {
     async fn promote_there(&self, id: MemberId) -> Result<Vec<Peer>, ClientError> {
         let rt = &self.0.rt;
         let deadline = rt.now() + self.config().request_timeout();
-        // A request whose answer was lost may have promoted it.
+        let if_voter = || {
+            let members = &self.latest().view.members;
+            members.iter().any(|member| member.id == id && !member.is_learner).then(|| members.to_vec())
+        };
+        let was_voter = if_voter().is_some();
+        // A request whose answer was lost may have promoted it, or may still do so.
         let mut may_be_done = false;
         while rt.now() < deadline {
             let leader = self.latest().raft_status.leader;
-            if leader == Some(self.config().me.id) {
-                match self.promote_here(id).await {
-                    Err(ClientError::NotLeader) => {}
-                    done => return Ok(done?.to_vec()),
+            let outcome = match leader {
+                Some(leader) if leader == self.config().me.id => {
+                    self.promote_here(id).await.map(|members| members.to_vec())
                 }
-            } else if let Some(leader) = leader {
-                let token = self.1.token().map(str::to_string);
-                match rt.net().call(leader, PeerCall::Promote { id, token }).await {
-                    Ok(PeerAnswer::Promoted(members)) => return Ok(members),
-                    Err(CallFailed::NotFound) => return Err(ClientError::MemberNotFound),
-                    Err(CallFailed::NotLearner) if may_be_done => {
-                        // This member sees the promotion once it has applied it.
-                        let members = &self.latest().view.members;
-                        if members.iter().any(|member| member.id == id && !member.is_learner) {
-                            return Ok(members.to_vec());
+                Some(leader) => {
+                    let token = self.1.token().map(str::to_string);
+                    match rt.net().call(leader, PeerCall::Promote { id, token }).await {
+                        Ok(PeerAnswer::Promoted(members)) => Ok(members),
+                        Err(CallFailed::NotFound) => Err(ClientError::MemberNotFound),
+                        Err(CallFailed::NotLearner) => Err(ClientError::MemberNotLearner),
+                        Err(CallFailed::NotReady) => Err(ClientError::LearnerNotReady),
+                        Err(CallFailed::Unreachable | CallFailed::TimedOut) => {
+                            may_be_done = !was_voter;
+                            Err(ClientError::NotLeader)
                         }
+                        Ok(_) | Err(_) => Err(ClientError::NotLeader),
                     }
-                    Err(CallFailed::NotLearner) => return Err(ClientError::MemberNotLearner),
-                    Err(CallFailed::NotReady) => return Err(ClientError::LearnerNotReady),
-                    // That member does not lead, or did not answer. Try again.
-                    Err(CallFailed::Unreachable | CallFailed::TimedOut) => may_be_done = true,
-                    Ok(_) | Err(_) => {}
                 }
+                None => Err(ClientError::NotLeader),
+            };
+            match outcome {
+                // That member does not lead, or did not answer. Try again.
+                Err(ClientError::NotLeader) => {}
+                // This member sees the promotion once it has applied it.
+                Err(ClientError::MemberNotLearner) if may_be_done => {
+                    if let Some(members) = if_voter() {
+                        return Ok(members);
+                    }
+                }
+                // A refusal would promise that the earlier request has no effect either.
+                Err(error) if may_be_done && error.is_refusal() => {
+                    return Err(ClientError::TimeoutDueToLeaderFail);
+                }
+                outcome => return outcome,
             }
             if self.0.stopping.or_open(rt.sleep_until(rt.now() + RETRY_PAUSE)).await.is_none() {
                 break;

@@ -352,3 +352,21 @@ fn a_renewal_without_a_leader_fails_with_no_leader() {
         assert_eq!(keep_alive(&nodes[0], id).await, Err(ClientError::NoLeader));
     });
 }
+
+#[test]
+fn a_promotion_that_may_have_reached_a_dead_leader_is_not_refused() {
+    simulate(async |cluster| {
+        let (configs, nodes) = start(cluster).await;
+        // An addition needs connections that have stood for five seconds.
+        cluster.sleep(Span::secs(6)).await;
+        let led = leader(cluster, &nodes).await;
+        let follower = &nodes[(led + 1) % 3];
+        let add = pb::MemberAddRequest { peer_urls: vec!["http://learner:2380".into()], is_learner: true };
+        let id = follower.member_add(add).await.unwrap().member.unwrap().id;
+        cluster.sleep(Span::millis(100)).await;
+        let promote = async || follower.member_promote(pb::MemberPromoteRequest { id }).await.unwrap_err();
+        assert_eq!(promote().await, ClientError::LearnerNotReady);
+        cluster.kill(configs[led].me.id);
+        assert_eq!(promote().await, ClientError::TimeoutDueToLeaderFail);
+    });
+}
