@@ -24,6 +24,7 @@ mod log_writer;
 mod mailbox;
 mod mapped_files;
 pub mod meters;
+mod milestones;
 mod node;
 mod old_names;
 mod outbox;
@@ -50,6 +51,7 @@ pub use front::{
     watch::{WatchReplies, WatchRequests},
 };
 pub use log_writer::DISK_FULL;
+pub use milestones::Milestone;
 pub use node::{Loads, Node, start, start_polled, start_polled_with, start_with};
 pub use polled::PolledNode;
 pub use recovery::owner;

@@ -1,12 +1,13 @@
 //! The ports: what a runtime supplies. A runtime makes no decisions. The `conformance` feature has a test suite for
 //! them.
 use crate::{
+    Milestone,
     pipe::{Ack, PipeOut},
     recorder::Recording,
 };
 use bytes::Bytes;
 use detcd_core::{
-    Line, Member, MemberId, Moment,
+    Line, Member, MemberId, Moment, Replica,
     checkpoint::{Beginning, Sums},
     raft,
 };
@@ -72,6 +73,8 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// The steps of a turn, before its effects.
     fn raft_stepped(&self, _steps: &[raft::trace::Step]) {}
+    /// A turn concerns a read or the membership; for checkers.
+    fn reached(&self, _milestone: Milestone<'_>, _replica: &Replica) {}
     /// Ends the process, because the member cannot go on safely, for example after a failed sync. Never returns.
     fn halt(&self, why: Fault) -> impl Future<Output = ()> + Send;
 }

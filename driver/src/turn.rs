@@ -1,7 +1,7 @@
 //! The main loop of a member: each turn gives the waiting inputs to the core and starts the effects that it returns.
 use crate::{
-    Runtime, effect_executor::EffectExecutor, mailbox::Mailbox, pending_requests::Turn, recorder::Recorder,
-    telemetry,
+    Runtime, effect_executor::EffectExecutor, mailbox::Mailbox, milestones, pending_requests::Turn,
+    recorder::Recorder, telemetry,
 };
 use detcd_core::{Effects, Input, Line, Moment, Replica, Ticket, state::Tally};
 use std::{
@@ -53,6 +53,7 @@ impl<R: Runtime> Turns<R> {
                 self.executor.meters.recordings_failed.add(1);
             }
         }
+        let changes = milestones::before_turn(&self.executor.rt, &self.replica, &self.batch, begun);
         let before = self.effects.len();
         self.wake = self.replica.turn(begun, self.batch.drain(..), &mut self.effects);
         if let Some(recorder) = &mut self.recorder {
@@ -65,6 +66,7 @@ impl<R: Runtime> Turns<R> {
         if !steps.is_empty() {
             self.executor.rt.raft_stepped(&steps);
         }
+        milestones::after_turn(&self.executor.rt, &self.replica, &self.effects, &changes);
         self.executor.turn = Turn { begun, ended: begun };
         // Most turns apply nothing.
         let is_compacted = !Arc::ptr_eq(self.replica.tally(), &self.tally) && self.count_applied(begun);

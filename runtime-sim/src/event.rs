@@ -1,6 +1,7 @@
 //! Everything that can happen, in two forms: an [`Event`] is a line of the transcript; a [`WorldEvent`] is shown to
 //! observers, who may still prevent it.
-use detcd_core::raft::trace::Step;
+use detcd_core::{Replica, raft::trace::Step};
+use detcd_driver::Milestone;
 use detcd_proto::raftpb;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -304,6 +305,12 @@ pub enum WorldEvent<'a> {
         member: usize,
         steps: &'a [Step],
     },
+    /// A turn of the member concerns a read or the membership. Observers only look.
+    Reached {
+        member: usize,
+        milestone: Milestone<'a>,
+        replica: &'a Replica,
+    },
 }
 
 macro_rules! kinds {
@@ -332,5 +339,5 @@ kinds! {
     Booting Looked Wiped Died Halted
     Sending Delivering
     Appending Truncated Renamed Removed SyncIssued Synced SyncFailed FolderSynced
-    Answering Compacted Noted Renewed Stepped
+    Answering Compacted Noted Renewed Stepped Reached
 }

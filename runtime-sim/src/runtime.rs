@@ -8,8 +8,8 @@ use crate::{
     world::{Life, Serve, Stop, TransferLeadership, World, WorldHandle},
 };
 use bytes::Bytes;
-use detcd_core::{Line, Moment, raft::trace::Step};
-use detcd_driver::{Fault, Level, Runtime, recorder::Recording};
+use detcd_core::{Line, Moment, Replica, raft::trace::Step};
+use detcd_driver::{Fault, Level, Milestone, Runtime, recorder::Recording};
 use std::{
     future::{Future, pending},
     pin::Pin,
@@ -176,6 +176,14 @@ impl Runtime for Sim {
         self.handle.enter(|world| {
             if world.is_alive(&self.life) {
                 world.observe(&WorldEvent::Stepped { member: self.life.member, steps });
+            }
+        });
+    }
+
+    fn reached(&self, milestone: Milestone<'_>, replica: &Replica) {
+        self.handle.enter(|world| {
+            if world.is_alive(&self.life) {
+                world.observe(&WorldEvent::Reached { member: self.life.member, milestone, replica });
             }
         });
     }

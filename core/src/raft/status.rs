@@ -55,6 +55,11 @@ impl Raft {
         }
     }
 
+    /// The voters, ascending; of a joint configuration, the new half.
+    pub fn voters(&self) -> &[MemberId] {
+        &self.membership.voters
+    }
+
     /// The log in memory, ascending by index.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.log.iter()

@@ -273,6 +273,16 @@ impl Replica {
         self.raft.take_steps()
     }
 
+    /// Raft's state, for checkers.
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// Index and term of the last entry applied.
+    pub fn applied(&self) -> (u64, u64) {
+        (self.applied, self.applied_term)
+    }
+
     /// The state that this member shows to its clients now.
     pub fn update(&self) -> Arc<StateUpdate> {
         let raft_status = self.raft_status();
