@@ -213,6 +213,16 @@ bugs! {
         "old revisions pile up, because a compaction is no faster with many writers";
     StopRefusesProposed = "stop_refuses_proposed", "own", "":
         "a member that stops refuses requests that it has proposed";
+    LearnerConfirmsRead = "learner_confirms_read", "own", "":
+        "a learner's answer to a heartbeat counts in the quorum of a read";
+    RemovalCountsVictim = "removal_counts_victim", "own", "":
+        "the member to be removed counts among those that keep the quorum";
+    AdditionKeepsOldQuorum = "addition_keeps_old_quorum", "own", "":
+        "an addition is checked against the quorum before it, so a member that is down goes unnoticed";
+    LaggingLearnerPromoted = "lagging_learner_promoted", "own", "":
+        "a learner counts as ready once it has acknowledged any entry";
+    RefusedRemovalProposed = "refused_removal_proposed", "own", "":
+        "a removal that is refused as unsafe is proposed nevertheless";
 }
 
 /// The seeded bug that a member runs with, if any.

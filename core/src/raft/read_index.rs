@@ -107,9 +107,10 @@ impl Raft {
             let waiting = core::mem::take(&mut leader.read_rounds.waiting);
             return waiting.into_iter().for_each(|asker| self.answer_read(asker, self.commit));
         }
+        let asks_learners = self.bugs.has(SeededBug::LearnerConfirmsRead);
         if !leader.read_rounds.waiting.is_empty() {
             let round = leader.read_rounds.open(self.commit, self.bugs);
-            let voters = self.membership.all_voters();
+            let voters = if asks_learners { self.membership.all() } else { self.membership.all_voters() };
             self.send_heartbeats(&voters, Some(message::round_context(self.ballot.term, round)));
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -117,9 +118,15 @@ impl Raft {
             return;
         }
         let (own, progress) = (leader.read_rounds.opened, &leader.progress);
-        let reached = self.membership.reached(|member| {
+        let mut reached = self.membership.reached(|member| {
             if member == self.id { own } else { progress.get(member).map_or(0, |peer| peer.confirmed_round) }
         });
+        if asks_learners {
+            let mut rounds: Vec<u64> =
+                progress.values().map(|peer| peer.confirmed_round).chain([own]).collect();
+            rounds.sort_unstable();
+            reached = rounds.into_iter().nth_back(self.membership.voters.len() / 2).unwrap_or(0);
+        }
         for round in leader.read_rounds.take_confirmed(reached) {
             for asker in round.askers {
                 self.answer_read(asker, round.index);

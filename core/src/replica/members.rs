@@ -39,6 +39,13 @@ impl Reconfig {
 
 impl Replica {
     pub(super) fn change_members(&mut self, now: Moment, ticket: Ticket, change: MemberChange) {
+        if self.config.bugs.has(SeededBug::RefusedRemovalProposed)
+            && let MemberChange::Remove(id) = change
+            && self.may_remove(now, id) == Err(ClientError::Unhealthy)
+        {
+            let kind = ConfChangeType::ConfChangeRemoveNode.into();
+            self.propose_change(None, ConfChange { id: 0, r#type: kind, node_id: id.0, context: None }).ok();
+        }
         let change = match self.checked_change(now, change) {
             Ok(change) => change,
             Err(error) => return self.reply(ticket, Err(error)),
@@ -116,7 +123,8 @@ impl Replica {
             if !is_learner && !alone && started < quorum(voters + 1) {
                 return Err(ClientError::MemberNotEnoughStarted);
             }
-            if voters != 1 && self.connected(now) < quorum(voters + 1) {
+            let added = usize::from(!self.config.bugs.has(SeededBug::AdditionKeepsOldQuorum));
+            if voters != 1 && self.connected(now) < quorum(voters + added) {
                 return Err(ClientError::Unhealthy);
             }
         }
@@ -142,7 +150,10 @@ impl Replica {
         }
         // A member that is down is part of no quorum.
         let is_up = id == self.config.me.id || self.linked.contains_key(&id);
-        if is_up && self.connected(now).saturating_sub(1) < quorum(self.voters().count().saturating_sub(1)) {
+        let leaving = usize::from(!self.config.bugs.has(SeededBug::RemovalCountsVictim));
+        if is_up
+            && self.connected(now).saturating_sub(leaving) < quorum(self.voters().count().saturating_sub(1))
+        {
             return Err(ClientError::Unhealthy);
         }
         Ok(())
@@ -161,7 +172,8 @@ impl Replica {
         let matched =
             if id == self.config.me.id { Some(raft.durable) } else { peer.map(|peer| peer.matched) };
         let matched = matched.ok_or(ClientError::MemberNotFound)?;
-        if matched.saturating_mul(10) < raft.durable.saturating_mul(9) {
+        let overlooks_lag = self.config.bugs.has(SeededBug::LaggingLearnerPromoted) && matched > 0;
+        if matched.saturating_mul(10) < raft.durable.saturating_mul(9) && !overlooks_lag {
             return Err(ClientError::LearnerNotReady);
         }
         let (voters, started) = (self.voters().count(), self.voters().filter(is_started).count());

@@ -37,6 +37,16 @@ pub enum MembershipChange {
     RemoveAll,
     /// All machines but one are lost, and a new cluster is forced from that one.
     LoseOthers,
+    /// A live voter is removed while too many others are down or cut off, or it is the last one.
+    RemoveWhileDown,
+    /// A member is added while too many voters are down or cut off.
+    AddWhileDown,
+    /// A voter is added, and another one before it has started.
+    AddBeforeStart,
+    /// A learner is promoted that was down while the log grew.
+    PromoteLagging,
+    /// Changes of unknown or removed members, the promotion of a voter, a taken URL, a learner too many.
+    Impossible,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +88,11 @@ impl fmt::Display for PlannedChange {
             MembershipChange::LoseOthers => {
                 f.write_str("lose all machines but one, and go on with that one alone")
             }
+            MembershipChange::RemoveWhileDown => f.write_str("try to remove a voter that the quorum needs"),
+            MembershipChange::AddWhileDown => f.write_str("try to add a member while voters are missing"),
+            MembershipChange::AddBeforeStart => f.write_str("add a voter, and another before it has started"),
+            MembershipChange::PromoteLagging => f.write_str("try to promote a learner that lags"),
+            MembershipChange::Impossible => f.write_str("ask for changes that the member list rules out"),
         }
     }
 }

@@ -19,8 +19,8 @@ pub struct RunFlags {
     #[arg(long = "seeded-bug", value_name = "BUG", value_parser = SeededBug::ALL.map(SeededBug::name), hide_possible_values = true)]
     #[serde(rename = "plant", skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// Check consequences only: not whether a member sent a message before its disk had synced, but whether that did
-    /// harm
+    /// Check consequences only: not whether a member sent a message before its disk had synced, or served a read
+    /// without a quorum, but whether that did harm
     #[arg(long)]
     #[serde(skip_serializing_if = "Not::not")]
     pub consequences_only: bool,

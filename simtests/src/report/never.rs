@@ -116,7 +116,17 @@ pub const FAULTS: [&str; 110] = [
 ];
 
 /// Counters of probes that any thousand seeds must reach.
-pub const SEEN: [&str; 132] = [
+pub const SEEN: [&str; 142] = [
+    "judged: early promotion refused",
+    "judged: read indexes",
+    "judged: reads by their confirmations",
+    "judged: refused membership changes",
+    "judged: unsafe addition refused",
+    "judged: unsafe removal refused",
+    "reform: addition asked while voters are missing",
+    "reform: impossible changes asked",
+    "reform: promotion of a lagging learner asked",
+    "reform: removal asked while voters are missing",
     "seen: a boot finds a checkpoint that was never finished",
     "seen: a boot finds a segment that was never finished",
     "seen: a boot finds what nobody synced",

@@ -17,7 +17,8 @@ pub use outcome::Outcome;
 use crate::{
     check::checkers::{self, Linearizability, RevisionRecords, RunHistory},
     check::invariants::{
-        Canary, Checkpoints, Durability, HaltsWithReason, NoCorruption, NoVoteWithoutTail, OneLeaderPerTerm,
+        Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
+        NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
     },
     check::probes::Probes,
     check::spec::{self, RaftSpec},
@@ -268,6 +269,13 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
         world.traces_raft = true;
         world.only_checker = (options.spec == SpecChecks::Only).then_some(spec::CHECKER);
         world.add_observer(RaftSpec::new(harness.cluster.membership_log().clone()));
+    }
+    if options.causes {
+        world.add_observer(ConfirmedReads::new(members));
+        world.add_observer(LeaderRules::new(members, plan.settings.election));
+    }
+    if harness.changes_members() {
+        world.add_observer(UnsafeChanges::new(members, plan.settings.strict_reconfig));
     }
     if let Some(initial_data) = initial_data {
         initial_data.write(world);

@@ -9,6 +9,7 @@ use detcd_proto::{
 use detcd_runtime_sim::Slot;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::Arc,
 };
 
@@ -30,6 +31,49 @@ pub enum Acknowledged {
     Removed(MemberId),
 }
 
+/// A membership change, as a request and an entry both name it. An addition is known by its peer URLs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Change {
+    Add(Vec<String>),
+    Promote(MemberId),
+    Remove(MemberId),
+    Update(MemberId, Vec<String>),
+}
+
+impl Change {
+    fn of(change: &ConfChange) -> Option<Change> {
+        let id = MemberId(change.node_id);
+        let described = member_json::decode(change.context.as_deref().unwrap_or_default());
+        Some(match (ConfChangeType::try_from(change.r#type).ok()?, described) {
+            (ConfChangeType::ConfChangeRemoveNode, _) => Change::Remove(id),
+            (ConfChangeType::ConfChangeUpdateNode, described) => {
+                Change::Update(id, described?.member.peer_urls)
+            }
+            (_, Some(described)) if described.is_promote => Change::Promote(id),
+            (_, described) => Change::Add(described?.member.peer_urls),
+        })
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::Add(urls) => write!(f, "the addition of {}", urls.join(",")),
+            Change::Promote(id) => write!(f, "the promotion of {id}"),
+            Change::Remove(id) => write!(f, "the removal of {id}"),
+            Change::Update(id, urls) => write!(f, "the move of {id} to {}", urls.join(",")),
+        }
+    }
+}
+
+/// How often a change has taken effect.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Effects {
+    pub all: usize,
+    /// Without the entries that `--force-new-cluster` has committed: it makes changes of its own.
+    pub unforced: usize,
+}
+
 #[derive(Clone, Default)]
 pub struct MembershipLog(Shared<Inner>);
 
@@ -43,6 +87,7 @@ struct Inner {
     /// The list from each index on, ascending by id.
     lists: BTreeMap<u64, List>,
     removed: BTreeSet<MemberId>,
+    effects: BTreeMap<Change, Effects>,
     /// The last committed entry that was read.
     read: u64,
 }
@@ -61,6 +106,11 @@ impl MembershipLog {
                 let mut list = inner.newest().to_vec();
                 if apply(&mut list, &mut inner.removed, &change, inner.learners_max) {
                     inner.lists.insert(index, Arc::new(list));
+                    if let Some(change) = Change::of(&change) {
+                        let effects = inner.effects.entry(change).or_default();
+                        effects.all += 1;
+                        effects.unforced += usize::from(inner.alone.is_none());
+                    }
                 }
             }
         });
@@ -103,6 +153,11 @@ impl MembershipLog {
                 Acknowledged::Removed(id) => inner.removed.contains(&id),
             }
         })
+    }
+
+    /// How often the entries that were read have made this change.
+    pub fn effects(&self, change: &Change) -> Effects {
+        self.0.lock().effects.get(change).copied().unwrap_or_default()
     }
 
     /// A member is about to go on alone, or no longer is the only one.

@@ -1,5 +1,6 @@
 //! Membership: every member shows the list of members that follows from the entries it has applied. Every change that
 //! was acknowledged is in the log, and none is acknowledged that must be rejected.
+use super::change_answers::ChangeAnswers;
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
@@ -15,6 +16,7 @@ pub struct Membership(Shared<Inner>);
 #[derive(Default)]
 struct Inner {
     acknowledged: Vec<Acknowledged>,
+    answers: ChangeAnswers,
     compared: u64,
 }
 
@@ -37,11 +39,18 @@ impl Membership {
         Some(format!("m{} lists after {applied} entries{shown}, and the log says{logged}", slot + 1))
     }
 
-    /// Finds an acknowledged change that is not in the log.
+    /// Finds an acknowledged change that is not in the log, or a refused one that is.
     pub fn lost_change(&self, cluster: &Cluster) -> Option<String> {
+        if let Some(text) = self.answers().check(cluster) {
+            return Some(text);
+        }
         let lost =
             *self.0.lock().acknowledged.iter().find(|&&change| !cluster.membership_log().contains(change))?;
         Some(format!("an operator was told of {lost:?}, and the log does not say so"))
+    }
+
+    fn answers(&self) -> ChangeAnswers {
+        self.0.lock().answers.clone()
     }
 
     /// The number of compared lists.
@@ -55,6 +64,9 @@ impl ClientObserver for Membership {
         match event {
             ClientEvent::Answering(answer) => {
                 Some(("membership", self.check_state(cluster, answer.member, answer.state)?))
+            }
+            ClientEvent::ChangeAsked(_) | ClientEvent::ChangeAnswered { .. } => {
+                self.answers().observe(event, cluster)
             }
             ClientEvent::MembershipChanged(change) => {
                 self.0.lock().acknowledged.push(change);

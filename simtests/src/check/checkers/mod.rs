@@ -2,6 +2,7 @@
 //! `invariants`. Checkers that judge answers observe the events of `world::client::events`; the others are called by the
 //! final checks.
 mod backlog;
+mod change_answers;
 mod compacted;
 mod converged;
 pub mod difference;

@@ -13,6 +13,7 @@ mod size;
 mod swarm;
 mod triggered;
 mod two_steps;
+mod unsafe_changes;
 
 use super::{Plan, profile::Profile};
 use detcd_core::SeededBugs;

@@ -1,7 +1,10 @@
 //! Events that clients report. A client checks nothing itself: checkers observe these events, as invariants observe
 //! those of the world.
-use crate::world::{cluster::Cluster, membership_log::Acknowledged};
-use detcd_core::{MemberId, Moment, StateUpdate};
+use crate::world::{
+    cluster::Cluster,
+    membership_log::{Acknowledged, Change},
+};
+use detcd_core::{ClientError, MemberId, Moment, StateUpdate};
 use detcd_jepsen_like::{
     check::lock::Granted,
     history::{Outcome, Request},
@@ -48,6 +51,10 @@ pub enum ClientEvent<'a> {
     WatchReply(&'a WatchResponse),
     /// A watcher leaves its stream, because a reply does not follow from those before it.
     WatchBroken { watcher: usize, why: &'a str },
+    /// The operator is about to ask for a membership change.
+    ChangeAsked(&'a Change),
+    /// The operator has the answer to a membership change.
+    ChangeAnswered { change: &'a Change, error: Option<&'a ClientError> },
     /// A member has acknowledged a membership change to the operator.
     MembershipChanged(Acknowledged),
     /// The operator has added one peer URL several times at once, and these additions were acknowledged.

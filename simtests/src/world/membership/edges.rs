@@ -1,42 +1,11 @@
 //! Membership changes at the limits: too many, too early or all at once, and the loss of all members but one.
-use super::{Operator, pick};
+use super::{Operator, command::Command, pick};
 use crate::{
     world::client::{Client, events::ClientEvent},
     world::membership_log::{Acknowledged, ListedMember},
     world::shared::Shared,
 };
-use detcd_core::{ClientError, MemberId};
-use detcd_driver::Node;
-use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Sim, peer_url};
-
-/// One of several requests that are sent at the same time.
-#[derive(Clone, Debug)]
-enum Command {
-    Add { url: String, is_learner: bool },
-    Promote(MemberId),
-    Remove(MemberId),
-}
-
-impl Command {
-    async fn send(self, node: Node<Sim>) -> Result<Acknowledged, ClientError> {
-        match self {
-            Command::Add { url, is_learner } => {
-                let request = pb::MemberAddRequest { peer_urls: vec![url], is_learner };
-                let added = node.member_add(request).await?;
-                Ok(Acknowledged::Added(MemberId(added.member.map_or(0, |member| member.id))))
-            }
-            Command::Promote(id) => {
-                node.member_promote(pb::MemberPromoteRequest { id: id.0 }).await?;
-                Ok(Acknowledged::Promoted(id))
-            }
-            Command::Remove(id) => {
-                node.member_remove(pb::MemberRemoveRequest { id: id.0 }).await?;
-                Ok(Acknowledged::Removed(id))
-            }
-        }
-    }
-}
+use detcd_runtime_sim::peer_url;
 
 /// How long a follower may lag in applying a change. Until then it answers by the old state.
 const BEHIND_NS: u64 = 20_000_000;
@@ -60,11 +29,8 @@ impl Operator {
             let (handle, delay_ns) = (cluster.handle().clone(), self.client.rng.below(spread_ns));
             cluster.handle().spawn(async move {
                 handle.sleep(delay_ns).await;
-                let answer = sender.ask(async move |node: Node<Sim>| command.send(node).await).await;
-                let done = answer.and_then(Result::ok);
-                if let Some(done) = done {
-                    sender.report(ClientEvent::MembershipChanged(done));
-                }
+                let answer = command.clone().send(&mut sender).await;
+                let done = answer.and_then(|answer| command.acknowledged(answer.ok()?));
                 answers.lock().push(done);
             });
         }

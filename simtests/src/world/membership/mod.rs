@@ -1,17 +1,18 @@
 //! The operator, who carries out the membership changes of a plan during the storm.
+mod command;
 mod edges;
+mod unsafe_changes;
 
+use self::command::{Answer, Command};
 use super::{
     client::{Client, events::ClientEvent},
     cluster::Cluster,
     flag::Flag,
-    membership_log::{Acknowledged, ListedMember},
+    membership_log::ListedMember,
 };
 use crate::plan::membership::{MembershipChange, PlannedChange};
 use detcd_core::{ClientError, MemberId};
-use detcd_driver::Node;
-use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Event, Sim, Slot, WorldEvent, peer_url};
+use detcd_runtime_sim::{Event, Slot, WorldEvent, peer_url};
 
 /// Carries out the steps in order.
 pub struct Operator {
@@ -64,7 +65,7 @@ impl Operator {
             MembershipChange::PromoteUnstarted => {
                 let slot = pick(&cluster.free_slots(), choice)?;
                 let id = self.join(slot, true, stopped).await?;
-                if let Some(Ok(_)) = self.try_promote(id).await
+                if let Some(Ok(_)) = self.send(Command::Promote(id)).await
                     && cluster.handle().enter(|world| world.id_of(slot) != id)
                 {
                     self.client.report(ClientEvent::PromotedBeforeStart(id));
@@ -115,10 +116,7 @@ impl Operator {
             }
             MembershipChange::AddTaken => {
                 let url = pick(&self.listed(|_| true), choice)?.peer_urls.first()?.clone();
-                let request = pb::MemberAddRequest { peer_urls: vec![url], is_learner: false };
-                let call = async move |node: Node<Sim>| node.member_add(request).await;
-                self.switch_member();
-                self.client.ask(call).await?.err().map(|_| ())
+                self.send(Command::Add { url, is_learner: false }).await?.err().map(|_| ())
             }
             MembershipChange::Zombie => {
                 let slot = pick(&cluster.removed_slots(), choice)?;
@@ -129,6 +127,11 @@ impl Operator {
             MembershipChange::SameUrls => self.add_at_same_urls(choice, stopped).await,
             MembershipChange::RemoveAll => self.remove_all().await,
             MembershipChange::LoseOthers => self.lose_others().await,
+            MembershipChange::RemoveWhileDown => self.remove_while_down(choice).await,
+            MembershipChange::AddWhileDown => self.add_while_down(choice).await,
+            MembershipChange::AddBeforeStart => self.add_before_start(stopped).await,
+            MembershipChange::PromoteLagging => self.promote_lagging(choice, stopped).await,
+            MembershipChange::Impossible => self.ask_impossible(choice, stopped).await,
         }
     }
 
@@ -159,15 +162,8 @@ impl Operator {
             if stopped() {
                 return None;
             }
-            self.switch_member();
-            let request = pb::MemberAddRequest { peer_urls: vec![url.clone()], is_learner: learner };
-            let call = async move |node: Node<Sim>| node.member_add(request).await;
-            match self.client.ask(call).await {
-                Some(Ok(added)) => {
-                    let id = MemberId(added.member?.id);
-                    self.client.report(ClientEvent::MembershipChanged(Acknowledged::Added(id)));
-                    return Some(id);
-                }
+            match self.send(Command::Add { url: url.clone(), is_learner: learner }).await {
+                Some(Ok(id)) => return Some(id),
                 Some(Err(ClientError::TooManyLearners)) => return None,
                 _ => self.pause().await,
             }
@@ -175,19 +171,15 @@ impl Operator {
         None
     }
 
-    async fn try_promote(&mut self, id: MemberId) -> Option<Result<pb::MemberPromoteResponse, ClientError>> {
+    /// Sends a command to a random member.
+    async fn send(&mut self, command: Command) -> Answer {
         self.switch_member();
-        let request = pb::MemberPromoteRequest { id: id.0 };
-        let answer = self.client.ask(async move |node: Node<Sim>| node.member_promote(request).await).await;
-        if let Some(Ok(_)) = answer {
-            self.client.report(ClientEvent::MembershipChanged(Acknowledged::Promoted(id)));
-        }
-        answer
+        command.send(&mut self.client).await
     }
 
     async fn promote(&mut self, id: MemberId, stopped: &impl Fn() -> bool) -> Option<()> {
         for _ in 0..2 * TRIES {
-            match self.try_promote(id).await {
+            match self.send(Command::Promote(id)).await {
                 Some(Ok(_) | Err(ClientError::MemberNotLearner)) => return Some(()),
                 _ if stopped() => return None,
                 _ => self.pause().await,
@@ -198,14 +190,7 @@ impl Operator {
 
     async fn remove(&mut self, victim: ListedMember, stopped: &impl Fn() -> bool) -> Option<()> {
         for _ in 0..TRIES {
-            self.switch_member();
-            let request = pb::MemberRemoveRequest { id: victim.id.0 };
-            let call = async move |node: Node<Sim>| node.member_remove(request).await;
-            let answer = self.client.ask(call).await;
-            if let Some(Ok(_)) = answer {
-                self.client.report(ClientEvent::MembershipChanged(Acknowledged::Removed(victim.id)));
-            }
-            match answer {
+            match self.send(Command::Remove(victim.id)).await {
                 Some(Ok(_) | Err(ClientError::MemberNotFound)) => return Some(()),
                 _ if stopped() => return None,
                 _ => self.pause().await,
@@ -221,10 +206,7 @@ impl Operator {
         stopped: &impl Fn() -> bool,
     ) -> Option<()> {
         for _ in 0..TRIES {
-            self.switch_member();
-            let request = pb::MemberUpdateRequest { id: id.0, peer_urls: peer_urls.clone() };
-            let call = async move |node: Node<Sim>| node.member_update(request).await;
-            match self.client.ask(call).await {
+            match self.send(Command::Update(id, peer_urls.clone())).await {
                 Some(Ok(_) | Err(ClientError::MemberNotFound | ClientError::PeerURLExist)) => return Some(()),
                 _ if stopped() => return None,
                 _ => self.pause().await,
@@ -287,6 +269,11 @@ fn counted(membership_change: MembershipChange) -> &'static str {
         MembershipChange::SameUrls => "reform: one machine added several times",
         MembershipChange::RemoveAll => "reform: all voters removed at once",
         MembershipChange::LoseOthers => "reform: one member went on alone",
+        MembershipChange::RemoveWhileDown => "reform: removal asked while voters are missing",
+        MembershipChange::AddWhileDown => "reform: addition asked while voters are missing",
+        MembershipChange::AddBeforeStart => "reform: addition asked before a voter has started",
+        MembershipChange::PromoteLagging => "reform: promotion of a lagging learner asked",
+        MembershipChange::Impossible => "reform: impossible changes asked",
     }
 }
 
