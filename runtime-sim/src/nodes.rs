@@ -4,7 +4,7 @@ use crate::{
     slot::Slot,
     world::{World, WorldHandle},
 };
-use detcd_core::{Config, Member, MemberId};
+use detcd_core::{Config, Member, MemberId, StateUpdate};
 use detcd_driver::{Node, Runtime as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -99,6 +99,12 @@ impl Nodes {
         let nodes = self.lock();
         let booted = nodes[slot].as_ref().filter(|booted| booted.life == life)?;
         Some((booted.node.clone(), life))
+    }
+
+    /// The latest state of the member on a machine, if it has booted and still runs. For observers of the world.
+    pub fn latest(&self, world: &World, slot: Slot) -> Option<Arc<StateUpdate>> {
+        let is_running = |booted: &&Booted| world.is_up(slot) && booted.life == world.life_of(slot);
+        self.lock().get(slot)?.as_ref().filter(is_running).map(|booted| booted.node.latest())
     }
 
     /// Drops all members, before the world ends.

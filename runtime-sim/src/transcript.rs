@@ -77,9 +77,14 @@ impl Transcript {
     }
 
     pub fn record(&mut self, at: u64, event: &Event<&str>) {
+        self.record_as(at, event, event);
+    }
+
+    /// Adds `hashed` to the digest, and keeps `event` in its place. So a line can gain details while digests stay.
+    pub fn record_as(&mut self, at: u64, hashed: &Event<&str>, event: &Event<&str>) {
         self.count += 1;
         self.hash.write_u64(at);
-        event.hash(&mut self.hash);
+        hashed.hash(&mut self.hash);
         if let Some(text) = &mut self.text {
             writeln!(text, "{}", line(at, event)).expect("a String takes everything");
         }

@@ -258,6 +258,12 @@ impl World {
         self.transcript.record(at, event);
     }
 
+    /// See [`Transcript::record_as`].
+    pub fn record_as(&mut self, hashed: &Event<&str>, shown: &Event<&str>) {
+        let at = self.now();
+        self.transcript.record_as(at, hashed, shown);
+    }
+
     pub fn digest(&self) -> Digest {
         self.transcript.digest()
     }

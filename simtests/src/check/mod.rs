@@ -3,7 +3,7 @@ pub mod checkers;
 pub mod invariants;
 pub mod pace;
 pub mod probes;
-mod quoted;
+pub(crate) mod quoted;
 pub mod reference;
 pub mod spec;
 pub mod verdict;

@@ -6,7 +6,10 @@ use super::{
 };
 use crate::{
     report::explain::{Detail, explain},
-    run::{self, Options, Verdict, trials::Trials},
+    run::{
+        self, Options, Verdict,
+        trials::{Target, Trials},
+    },
 };
 use clap::Args;
 use std::{
@@ -16,7 +19,8 @@ use std::{
 
 /// Explain a failure: the verdict, the faults that it needs, and the events that led to it
 ///
-/// Runs the failure again without some of its faults, clients and settings, to find those that it needs.
+/// Runs the failure again without some of its faults, clients and settings, to find those that it needs. A run
+/// counts as the same failure if the same checker blames the same member.
 #[derive(Args)]
 pub struct Explain {
     #[command(flatten)]
@@ -45,8 +49,9 @@ impl Explain {
             println!("{}", case.plan);
         }
         match (&outcome.verdict, &outcome.recording) {
-            (Verdict::Fail { checker, .. }, Some(recording)) => {
-                let mut trials = Trials::new(checker, case.options, case.choices, self.budget, self.runs);
+            (Verdict::Fail { .. }, Some(recording)) => {
+                let target = Target::of(&case.plan, recording);
+                let mut trials = Trials::new(target, case.options, case.choices, self.budget, self.runs);
                 let detail = Detail { events: self.last, everything: self.all };
                 let is_terminal = stderr().is_terminal();
                 if is_terminal {

@@ -1,8 +1,10 @@
 //! A replay as the events of a simulated run, for the same page, exports and transcript.
-use super::{requests, show, time};
+use super::{show, time};
 use crate::{
     check::verdict::Verdict,
-    run::recording::{Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text},
+    run::recording::{
+        Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text, requests,
+    },
 };
 use detcd_core::{Effect, Input, MemberId, Ticket, raft::RoleKind};
 use detcd_driver::recorder::{ReplayedTurn, Replayer, Turn};

@@ -6,7 +6,6 @@ mod events;
 mod folder;
 mod incident;
 mod replay;
-mod requests;
 mod rules;
 mod show;
 mod time;

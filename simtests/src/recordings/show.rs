@@ -1,5 +1,6 @@
 //! A member's state, log and inputs as text.
-use super::{requests, time};
+use super::time;
+use crate::run::recording::requests;
 use detcd_core::{
     Effect, Input, MemberId, Replica,
     raft::{Mode, RoleKind},

@@ -1,6 +1,6 @@
 //! The end of a run: everything heals, then every member must answer, all must hold the same, and watchers must have
 //! heard all there is to hear. To add a check, write a function that does it, and list it.
-use super::{actors::FIRST_WATCHER, harness::Harness};
+use super::{actors::FIRST_WATCHER, harness::Harness, model_origin};
 use crate::{
     check::checkers::{self, watches},
     check::pace::{self, Pace},
@@ -265,7 +265,7 @@ fn state_follows_from_log(run: &FinalChecks<'_>) -> Option<Finding> {
     if run.plan.has_model {
         match run.model_comparison.compare(&run.cluster, &log) {
             Ok(n) => run.cluster.handle().enter(|world| world.count_many("judged: states by a model", n)),
-            Err(text) => return Some(("reference-model", text)),
+            Err(text) => return Some(("reference-model", model_origin::with_entry(run, &log, text))),
         }
     }
     let auto_compaction = run.plan.settings.auto_compaction;

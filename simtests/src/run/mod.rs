@@ -5,6 +5,7 @@
 pub(crate) mod actors;
 pub(crate) mod final_checks;
 pub(crate) mod harness;
+mod model_origin;
 mod options;
 mod outcome;
 pub mod recording;
@@ -174,8 +175,8 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let initial_data = InitialData::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
     // A member that has not caught up yet would show less than there was at the beginning.
     cluster.serves_when_ready = initial_data.is_some();
-    let recorder = options.record.then(|| RunRecorder::begin(&handle, plan.to_string()));
     let harness = Harness::new(plan, cluster, initial_data.as_ref(), options.record);
+    let recorder = options.record.then(|| RunRecorder::begin(&harness));
     handle.enter(|world| {
         begin(&harness, initial_data.as_ref(), options, world);
         for &branch in harness.plan.branches.iter() {
@@ -223,9 +224,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
             branches: harness.plan.branches,
             failed_ns: world.violations().first().map(|violation| violation.at),
             text: world.take_text(),
-            recording: recorder.map(|recorder| {
-                Box::new(recorder.finish(harness.plan.seed, world, seen, &times, &harness.watch_histories))
-            }),
+            recording: recorder.map(|recorder| Box::new(recorder.finish(&harness, world, seen, &times))),
             ..Outcome::default()
         }
     });

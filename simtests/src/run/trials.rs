@@ -1,12 +1,15 @@
-//! Runs of changed plans: does the same checker still fail?
+//! Runs of changed plans: does the same checker still blame the same member?
 //!
 //! Leaving out one fault changes everything after it. So each plan runs with the random choices of the failure first,
 //! then with a few other seeds.
 use crate::{
     plan::Plan,
-    run::{self, Choices, Options, Outcome, Verdict},
+    run::{
+        self, Choices, Options, Outcome, Verdict,
+        recording::{Recording, blame},
+    },
 };
-use detcd_runtime_sim::chance::mix;
+use detcd_runtime_sim::{Slot, chance::mix};
 use std::time::{Duration, Instant};
 
 /// Seeds to try for each plan besides its own.
@@ -14,8 +17,35 @@ const OTHER_SEEDS: u64 = 4;
 /// Seeds to try for each plan besides its own, in a first, quick pass.
 const FEW_OTHER_SEEDS: u64 = 1;
 
-pub struct Trials {
+/// What a run must show to count as the same failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
     checker: String,
+    /// None if the failure blames no member: then the checker decides alone.
+    member: Option<Slot>,
+    /// The number of first members in the plan that failed. The machines of later members follow theirs.
+    founders: usize,
+}
+
+impl Target {
+    pub fn of(plan: &Plan, recording: &Recording) -> Target {
+        let member = blame::blame(recording).map(|blame| blame.member);
+        Target { checker: recording.verdict.checker.clone(), member, founders: plan.settings.members }
+    }
+
+    /// The blamed member in a plan with this number of first members. None if that plan has dropped it: any member may
+    /// take its place then.
+    fn member_among(&self, founders: usize) -> Option<Slot> {
+        let member = self.member?;
+        match member.checked_sub(self.founders) {
+            Some(spare) => Some(founders + spare),
+            None => (member < founders).then_some(member),
+        }
+    }
+}
+
+pub struct Trials {
+    target: Target,
     options: Options,
     /// The choices of the failure; [`Choices::Draw`] once another seed has failed.
     choices: Choices,
@@ -27,19 +57,16 @@ pub struct Trials {
 }
 
 impl Trials {
-    /// `checker` is the one that must fail.
-    pub fn new(checker: &str, options: Options, choices: Choices, budget: Duration, runs_max: u64) -> Trials {
+    pub fn new(
+        target: Target,
+        options: Options,
+        choices: Choices,
+        budget: Duration,
+        runs_max: u64,
+    ) -> Trials {
         let options = Options { trace: false, record: false, ..options };
         let ends = Instant::now() + budget;
-        Trials {
-            checker: checker.to_owned(),
-            options,
-            choices,
-            ends,
-            runs_max,
-            runs: 0,
-            other_seeds: OTHER_SEEDS,
-        }
+        Trials { target, options, choices, ends, runs_max, runs: 0, other_seeds: OTHER_SEEDS }
     }
 
     /// Sets whether to try fewer seeds for each plan. Large steps then succeed or fail early.
@@ -62,8 +89,8 @@ impl Trials {
                 _ => (mix(plan.seed ^ mix(i)), Choices::Draw),
             };
             let candidate = Plan { seed, ..plan.clone() };
-            let outcome = self.run(candidate.clone(), choices);
-            if self.has_failed(&outcome) {
+            if let Some((outcome, target)) = self.run(&candidate, choices) {
+                self.target = target;
                 if i > 0 {
                     self.choices = Choices::Draw;
                 }
@@ -80,18 +107,45 @@ impl Trials {
             if self.is_over() {
                 return None;
             }
-            let outcome = self.run(Plan { seed: mix(plan.seed ^ mix(i)), ..plan.clone() }, Choices::Draw);
-            failures += u64::from(self.has_failed(&outcome));
+            let candidate = Plan { seed: mix(plan.seed ^ mix(i)), ..plan.clone() };
+            failures += u64::from(self.run(&candidate, Choices::Draw).is_some());
         }
         Some(failures)
     }
 
-    fn run(&mut self, plan: Plan, choices: Choices) -> Outcome {
+    /// Runs a plan. If it has the same failure, returns its outcome and that failure with the plan's own slots.
+    fn run(&mut self, plan: &Plan, choices: Choices) -> Option<(Outcome, Target)> {
         self.runs += 1;
-        run::run_plan_with(plan, self.options, choices).outcome
+        let outcome = run::run_plan_with(plan.clone(), self.options, choices.clone()).outcome;
+        let Verdict::Fail { checker, text } = &outcome.verdict else { return None };
+        if *checker != self.target.checker {
+            return None;
+        }
+        let founders = plan.settings.members;
+        let member = self.target.member.and_then(|_| {
+            // Only a recording tells who answered a request, or which of two members is wrong.
+            blame::by_text_alone(checker, text).or_else(|| {
+                let options = Options { record: true, ..self.options };
+                let recording = run::run_plan_with(plan.clone(), options, choices).outcome.recording?;
+                blame::blame(&recording).map(|blame| blame.member)
+            })
+        });
+        let is_same = self.target.member_among(founders).is_none_or(|wanted| member == Some(wanted));
+        let target = Target { checker: checker.clone(), member, founders };
+        is_same.then_some((outcome, target))
     }
+}
 
-    fn has_failed(&self, outcome: &Outcome) -> bool {
-        matches!(&outcome.verdict, Verdict::Fail { checker, .. } if *checker == self.checker)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_blamed_member_is_followed_into_a_smaller_cluster() {
+        let among_three = |member| Target { checker: "watch".into(), member, founders: 5 }.member_among(3);
+        assert_eq!(among_three(Some(1)), Some(1));
+        assert_eq!(among_three(Some(4)), None, "it was dropped");
+        assert_eq!(among_three(Some(6)), Some(4), "the second spare machine");
+        assert_eq!(among_three(None), None);
     }
 }

@@ -1,5 +1,5 @@
 //! Shrinks a failing plan: fewer faults, clients and members, less time, simpler links and disks, as long as the same
-//! checker fails.
+//! checker blames the same member.
 //!
 //! Removing a fault changes everything after it. So each candidate runs with its own seed and a few others, and one
 //! that fails is kept. The result is run twice more to see whether it is deterministic.
@@ -10,7 +10,10 @@ use crate::{
         origin::Origin,
         parts::{PlanPart, parts, reduce, without},
     },
-    run::{self, Choices, Options, Outcome, RecordedRun, Verdict, trials::Trials},
+    run::{
+        self, Choices, Options, Outcome, RecordedRun, Verdict,
+        trials::{Target, Trials},
+    },
 };
 use detcd_core::Limits;
 use detcd_runtime_sim::Latency;
@@ -75,8 +78,8 @@ pub fn shrink(
     progress: impl FnMut(&Plan, u64),
 ) -> Option<Shrunk> {
     let outcome = run::run_plan(plan.clone(), Options { record: true, ..options });
-    let Verdict::Fail { checker, .. } = &outcome.verdict else { return None };
-    let trials = Trials::new(checker, options, Choices::Draw, budget, u64::MAX);
+    let (Verdict::Fail { .. }, Some(recording)) = (&outcome.verdict, &outcome.recording) else { return None };
+    let trials = Trials::new(Target::of(plan, recording), options, Choices::Draw, budget, u64::MAX);
     let mut shrinker = Shrinker { trials, best: plan.clone(), progress };
     shrinker.end_at_failure(&outcome);
     shrinker.run();
@@ -120,7 +123,7 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
         }
     }
 
-    /// Keeps the candidate if the same checker fails.
+    /// Keeps the candidate if it has the same failure.
     fn accept(&mut self, candidate: Plan) -> bool {
         if candidate == self.best || candidate.check().is_err() {
             return false;

@@ -85,6 +85,10 @@ impl Cluster {
         &self.handle
     }
 
+    pub fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
     /// The configuration of the member's next boot.
     pub fn config(&self, slot: Slot) -> Config {
         let Machine { joined, alone, .. } = self.machine(slot);

@@ -61,6 +61,41 @@ pub fn difference((one, name): (&View, &str), (other, other_name): (&View, &str)
     Some(format!("{part} ({name}: {}, {other_name}: {})", value(&ours), value(&theirs)))
 }
 
+/// Whether [`difference`] would find nothing, but for the hash. It formats no key or value.
+pub fn is_equal(one: &View, other: &View) -> bool {
+    fn fields(record: &Record) -> (&[u8], &[u8], [i64; 5]) {
+        let (made, created) = (record.mod_revision(), record.create_revision());
+        (record.key(), record.value(), [made, record.sub(), created, record.version(), record.lease()])
+    }
+    let rest = |view: &View| {
+        let View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
+        let (revisions, leases) =
+            ((keyspace.revision(), keyspace.compact_revision()), Vec::from_iter(leases.iter()));
+        format!("{:?}", (revisions, leases, auth, members, removed, alarms, cluster_version, downgrade))
+    };
+    let (ours, theirs, all) = (&one.keyspace, &other.keyspace, KeyRange::all());
+    let bound = ours.compact_revision();
+    rest(one) == rest(other)
+        && ours.changes(0).map(fields).eq(theirs.changes(0).map(fields))
+        && (bound <= 0 || ours.range(&all, bound).map(fields).eq(theirs.range(&all, bound).map(fields)))
+}
+
+/// Finds the entry that gave the first differing part its value. `replayed` holds the states after consecutive entries,
+/// and `shown` differs from the last. Returns a place in `replayed`; None if these entries leave the part as it was.
+pub fn origin(shown: &View, replayed: &[View]) -> Option<usize> {
+    let (ours, theirs) = (parts(shown), parts(replayed.last()?));
+    let all: BTreeSet<&StatePart> = ours.keys().chain(theirs.keys()).collect();
+    let part = all.into_iter().find(|part| ours.get(part) != theirs.get(part))?;
+    let made = match (part, theirs.get(part)) {
+        // A change becomes a key of the compaction later, so its revision tells when it was made.
+        (StatePart::Change(revision, _), _) => {
+            replayed.partition_point(|view| view.keyspace.revision() < *revision)
+        }
+        (_, last) => replayed.partition_point(|view| parts(view).get(part) != last),
+    };
+    (1..replayed.len()).contains(&made).then_some(made)
+}
+
 fn parts(view: &View) -> BTreeMap<StatePart, String> {
     let keyspace = &view.keyspace;
     let bound = keyspace.compact_revision();

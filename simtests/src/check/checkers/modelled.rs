@@ -4,6 +4,8 @@
 //!
 //! States are collected during the run and compared after it, in the order of the log, so the first difference is the
 //! oldest one.
+mod first_entry;
+
 use crate::{
     check::quoted::Quoted,
     check::reference::{Lease, Model, Revision, Row, backend::Backend},
@@ -95,11 +97,7 @@ impl ModelComparison {
         samples.extend(checkpoints(cluster));
         samples.sort_by_key(|sample| sample.index);
 
-        let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
-        let (mut model, mut applied) = match &self.start {
-            Some(start) => (Backend::clone(start).into_model(ttl_min), start.index),
-            None => (Model::new(ttl_min), 0),
-        };
+        let (mut model, mut applied) = self.first_model(cluster);
         let (start, mut compared) = (applied, 0);
         for sample in samples.iter().filter(|sample| sample.index >= start) {
             while applied < sample.index {
@@ -119,6 +117,15 @@ impl ModelComparison {
             compared += 1;
         }
         Ok(compared)
+    }
+
+    /// The model before the first entry of the log, and the index that it has applied.
+    fn first_model(&self, cluster: &Cluster) -> (Model, u64) {
+        let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
+        match &self.start {
+            Some(start) => (Backend::clone(start).into_model(ttl_min), start.index),
+            None => (Model::new(ttl_min), 0),
+        }
     }
 }
 

@@ -77,14 +77,24 @@ impl WrittenLogs {
         Some(log)
     }
 
+    /// The state at which a replay of the log begins, and the index of the first entry that it applies.
+    pub fn first_state(&self, cluster: &Cluster) -> (State, u64) {
+        let config = cluster.config(0);
+        match &self.view {
+            Some(view) => (State::from_view(&config, View::clone(view)), self.past.len() as u64 + 1),
+            None => (State::new(&config), 1),
+        }
+    }
+
+    /// The entries that were committed before the run.
+    pub fn past(&self) -> impl Iterator<Item = &raftpb::Entry> {
+        self.past.values()
+    }
+
     /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
     /// which [`same_everywhere`] must have found equal.
     pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {
-        let config = cluster.config(0);
-        let (mut state, from) = match &self.view {
-            Some(view) => (State::from_view(&config, View::clone(view)), self.past.len() as u64 + 1),
-            None => (State::new(&config), 1),
-        };
+        let (mut state, from) = self.first_state(cluster);
         for (_, entry) in log.range(from..) {
             state.apply(entry, &mut Vec::new());
         }

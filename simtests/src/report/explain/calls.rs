@@ -7,9 +7,10 @@ use crate::{
 use detcd_jepsen_like::history::{Request, Response};
 use std::collections::BTreeSet;
 
-/// The call whose response the linearizability checker found impossible.
+/// The call whose response the linearizability checker found impossible. None if another checker gave the verdict.
 pub fn impossible(recording: &Recording) -> Option<&Call> {
-    recording.calls.iter().find(|call| call.evidence == Evidence::Impossible)
+    let is_verdict = recording.verdict.checker == "linearizability";
+    recording.calls.iter().find(|call| is_verdict && call.evidence == Evidence::Impossible)
 }
 
 /// Returns ` at m2`, or nothing if the member is not known.

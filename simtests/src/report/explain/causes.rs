@@ -7,10 +7,14 @@ use super::{
     named::Named,
     phrases::note,
     reads,
+    rules::{self, Topic},
 };
 use crate::run::recording::{Fault, Recording};
 use detcd_runtime_sim::{Event, Recorded, Slot};
 use std::collections::BTreeSet;
+
+/// Words in the names of faults that change what is stored.
+const DAMAGE: [&str; 3] = ["bit rot", "misdirected", "flip"];
 
 pub struct Causes<'a> {
     named: &'a Named,
@@ -20,6 +24,8 @@ pub struct Causes<'a> {
     leaders_from: Option<u64>,
     /// When a named member lost the part of its log that it lacks.
     lost_log_at: Option<u64>,
+    /// Whether the rule is about what a member has stored.
+    is_about_data: bool,
     /// Conclusions from several events.
     pub clues: Vec<Clue>,
 }
@@ -31,6 +37,7 @@ impl<'a> Causes<'a> {
             members: named.members.clone(),
             leaders_from: None,
             lost_log_at: None,
+            is_about_data: rules::topics(&recording.verdict.checker).contains(&Topic::Start),
             clues: Vec::new(),
         };
         if named.breaks_lease {
@@ -75,11 +82,15 @@ impl<'a> Causes<'a> {
         }
     }
 
-    /// Whether the fault made a named member lose its log. Only a lying disk loses what was synced.
+    /// Whether the fault made a named member lose its log, or damaged what the blamed member starts from. Only a lying
+    /// disk loses what was synced.
     pub fn has_fault(&self, fault: &Fault) -> bool {
-        self.lost_log_at.is_some_and(|at| (fault.from..=fault.upto).contains(&at))
+        let loses_log = self.lost_log_at.is_some_and(|at| (fault.from..=fault.upto).contains(&at))
             && fault.text.starts_with("lying disk")
-            && fault.members.iter().any(|member| self.named.members.contains(member))
+            && fault.members.iter().any(|member| self.named.members.contains(member));
+        let damages = DAMAGE.iter().any(|word| fault.text.contains(word))
+            && self.named.blamed.is_some_and(|member| fault.members.contains(&member));
+        loses_log || damages && self.is_about_data
     }
 }
 

@@ -9,6 +9,8 @@ pub struct Clue {
     pub text: String,
 }
 
+/// The weight of the step that went wrong, where it is known. It is shown with the verdict.
+pub const ROOT: u32 = 30;
 /// From this weight on, a clue belongs to the violation itself.
 pub const PROOF: u32 = 20;
 /// The weight of a leader change or a fault. Between the proofs, it is shown with them.
@@ -26,8 +28,9 @@ pub const PERHAPS_NEEDED: u32 = 6;
 /// them. Both parts hold at most `count` events, the heaviest, in the order of time.
 pub fn split(clues: Vec<Clue>, count: usize) -> (Vec<Clue>, Vec<Clue>) {
     let first = clues.iter().find(|clue| clue.weight >= CAUSE).map_or(u64::MAX, |clue| clue.at);
-    let (steps, others) =
-        clues.into_iter().partition(|clue| clue.weight >= NEEDED || clue.weight >= LINK && clue.at >= first);
+    let last = clues.iter().rfind(|clue| clue.weight >= CAUSE).map_or(0, |clue| clue.at);
+    let is_link = |clue: &Clue| clue.weight >= LINK && (first..=last).contains(&clue.at);
+    let (steps, others) = clues.into_iter().partition(|clue| clue.weight >= NEEDED || is_link(clue));
     (heaviest(merged(steps), count), heaviest(merged(others), count))
 }
 

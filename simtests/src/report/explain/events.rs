@@ -9,11 +9,12 @@ use super::{
     named::Named,
     needed::Relevance,
     phrases::{self, brief, count, member_names, milliseconds, with_names},
-    words,
+    rules::{self, Topic},
+    topics, words,
 };
 use crate::{
     check::checkers::READER,
-    run::recording::{Call, Evidence, Fault, Recording, Reply, Watcher},
+    run::recording::{Call, Evidence, Fault, Recording, Reply, blame},
 };
 use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::{Event, Slot};
@@ -43,6 +44,9 @@ const NOTES: [(&str, u32); 20] = [
     ("message refused", 4),
 ];
 
+/// The weight of any other warning or error of a member.
+const WARNING: u32 = 4;
+
 /// Extra weight for events of a member that the violation names, and for those with a number that it names.
 const OF_NAMED_MEMBER: u32 = 2;
 const OF_NAMED_NUMBER: u32 = 5;
@@ -65,7 +69,7 @@ pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Ve
         });
         clues.push(Clue { at: fault.from, weight, text: format!("fault: {text}") });
     }
-    clues.extend(recording.calls.iter().filter_map(|call| call_clue(call, named)));
+    clues.extend(recording.calls.iter().filter_map(|call| call_clue(call, named, recording.verdict.at)));
     let violation = recording.verdict.event.unwrap_or(recording.events.len());
     let before = &recording.events[..violation];
     if named.breaks_lease {
@@ -82,21 +86,24 @@ pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Ve
             clues.push(Clue { at: kept.at, weight, text });
         }
     }
-    clues.extend(
-        recording.watchers.iter().flat_map(|watcher| watcher_clues(watcher, named, recording.verdict.at)),
-    );
+    clues.extend(watcher_clues(recording, named));
     // Messages are added only if no request proves the violation.
     let has_proof = clues.iter().any(|clue| clue.weight >= PROOF);
+    let topics = rules::topics(&recording.verdict.checker);
+    let until = before.partition_point(|kept| kept.at <= recording.verdict.at);
+    let of_topics = topics::clues(recording, &before[..until], named);
+    // An event can be a clue for two reasons.
+    clues.retain(|clue| !of_topics.iter().any(|other| (other.at, &other.text) == (clue.at, &clue.text)));
+    clues.extend(of_topics);
     match recording.verdict.event {
         _ if has_proof => {}
-        // A lease ends by time, not by a message.
-        Some(_) if named.breaks_lease => {}
         Some(violation) => {
             // Fewer steps are enough if the cause is known.
             let count = if clues.iter().any(|clue| clue.weight >= CAUSE) { 3 } else { 5 };
-            clues.extend(last::steps(&recording.events, violation, named, count));
+            clues.extend(last::steps(recording, violation, named, count));
         }
-        None => clues.extend(last::messages(before, named)),
+        None if topics.contains(&Topic::Traffic) => clues.extend(last::messages(before, named)),
+        None => {}
     }
     clues.retain(|clue| clue.at <= recording.verdict.at);
     clues.sort_by_key(|clue| clue.at);
@@ -149,11 +156,13 @@ fn event_clue(
         }
         Event::Note { member, line } => {
             let note = phrases::note(line);
-            let (_, weight) = NOTES.iter().find(|(beginning, _)| note.starts_with(beginning))?;
+            let known = NOTES.iter().find(|(beginning, _)| note.starts_with(beginning));
+            let is_warning = line.starts_with("Warn ") || line.starts_with("Error ");
+            let weight = known.map(|&(_, weight)| weight).or(is_warning.then_some(WARNING))?;
             let weight = weight + if carries_named(note, named) { OF_NAMED_NUMBER } else { 0 };
             let text = match leases::expired(note) {
                 Some((_, text)) => format!("m{} {text}", member + 1),
-                None => format!("m{} {}", member + 1, with_names(note, names)),
+                None => format!("m{} {}", member + 1, phrases::shortened(&with_names(note, names), 200)),
             };
             Some((Some(*member), weight, text))
         }
@@ -163,23 +172,22 @@ fn event_clue(
     }
 }
 
-/// The streams of a named watcher, its last replies and those with named revisions, up to the violation.
-fn watcher_clues(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Clue> {
-    if !named.watchers.contains(&watcher.number) {
-        return Vec::new();
-    }
+/// The stream that the violation is about: its replies with named revisions, and the two where it went wrong.
+fn watcher_clues(recording: &Recording, named: &Named) -> Vec<Clue> {
+    let Some((watcher, stream)) = blame::stream(recording) else { return Vec::new() };
     let name = format!("watcher {}", watcher.number);
-    let opened = watcher.streams.iter().map(|stream| {
-        let from = match stream.start_revision {
-            0 => "now on".to_owned(),
-            revision => format!("revision {revision} on"),
-        };
-        let text = format!("{name} watches at m{} from {from}", stream.member + 1);
-        Clue { at: stream.at, weight: LINK, text }
-    });
-    let replies = watcher.streams.iter().flat_map(|stream| &stream.replies);
-    let replies: Vec<&Reply> = replies.filter(|reply| reply.at <= violation_ns).collect();
-    let last = replies.len().saturating_sub(LAST_REPLIES);
+    let from = match stream.start_revision {
+        0 => "now on".to_owned(),
+        revision => format!("revision {revision} on"),
+    };
+    let text = format!("{name} watches at m{} from {from}", stream.member + 1);
+    let opened = Clue { at: stream.at, weight: PROOF, text };
+    let replies: Vec<&Reply> =
+        stream.replies.iter().filter(|reply| reply.at <= recording.verdict.at).collect();
+    let revision = named.revisions.last().filter(|_| recording.verdict.event.is_none());
+    let passed = revision.and_then(|&revision| blame::passing(stream, revision));
+    let end = passed.map_or(replies.len(), |passed| passed + 1);
+    let last = end.saturating_sub(LAST_REPLIES)..end;
     let heard = replies.iter().enumerate().filter_map(|(i, reply)| {
         let revisions: BTreeSet<i64> = reply.events.iter().map(|event| event.kv.mod_revision).collect();
         let what = match (reply.cancelled, revisions.first(), revisions.last()) {
@@ -188,24 +196,26 @@ fn watcher_clues(watcher: &Watcher, named: &Named, violation_ns: u64) -> Vec<Clu
                 format!("receives revisions {first} to {last}")
             }
             (false, Some(first), _) => format!("receives revision {first}"),
+            (false, None, _) if reply.created => format!("is created at revision {}", reply.revision),
             (false, None, _) => format!("receives progress at revision {}", reply.revision),
         };
-        let is_shown = i >= last || reply.cancelled || !revisions.is_disjoint(&named.revisions);
+        let is_shown = last.contains(&i) || reply.cancelled || !revisions.is_disjoint(&named.revisions);
         is_shown.then(|| Clue { at: reply.at, weight: PROOF, text: format!("{name} {what}") })
     });
-    opened.chain(heard).collect()
+    [opened].into_iter().chain(heard).collect()
 }
 
 /// How many replies to show of a watcher, besides those of named revisions.
 const LAST_REPLIES: usize = 2;
 
-fn call_clue(call: &Call, named: &Named) -> Option<Clue> {
+fn call_clue(call: &Call, named: &Named, violation_ns: u64) -> Option<Clue> {
     let request = &call.operation.request;
     let made = call.point.map(|point| point.revision).or_else(|| revision(call));
     let is_write = is_write(request);
     let compacts_named =
         matches!(request, Request::Compact { revision } if named.revisions.contains(revision));
-    let weight = if call.evidence == Evidence::Impossible {
+    let is_named = named.operations.contains(&call.id);
+    let weight = if is_named && call.evidence == Evidence::Impossible {
         PROOF + 2
     } else if is_write && made.is_some_and(|revision| named.revisions.contains(&revision)) {
         PROOF + 1
@@ -214,7 +224,7 @@ fn call_clue(call: &Call, named: &Named) -> Option<Clue> {
     } else if call.client >= READER {
         // A checker's read only witnesses a write, which is a clue itself.
         return None;
-    } else if call.evidence == Evidence::Witness || named.operations.contains(&call.id) {
+    } else if is_named {
         PROOF
     } else if lease(request).is_some_and(|lease| named.leases.contains(&lease)) {
         let is_of_lease = matches!(request, Request::LeaseGrant { .. } | Request::LeaseRevoke { .. });
@@ -228,7 +238,9 @@ fn call_clue(call: &Call, named: &Named) -> Option<Clue> {
     } else {
         return None;
     };
-    Some(Clue { at: call.ret.unwrap_or(call.call), weight, text: call_text(call) })
+    // A named request may have been in flight at the violation.
+    let at = call.ret.filter(|&ret| !is_named || ret <= violation_ns).unwrap_or(call.call);
+    Some(Clue { at, weight, text: call_text(call) })
 }
 
 /// Whether a note such as `became leader term=5` has a number of the violation.

@@ -2,18 +2,25 @@
 use super::{
     clue::{Clue, PROOF},
     named::Named,
+    rules::{self, Topic},
 };
+use crate::run::recording::Recording;
 use detcd_proto::raftpb::MessageType;
-use detcd_runtime_sim::{Event, Recorded, event::kind_name};
+use detcd_runtime_sim::{Event, Recorded, Slot, event::kind_name};
 
 /// The last `count` messages and writes of the named members before an invariant was broken, and the message that broke
 /// it.
-pub fn steps(events: &[Recorded], violation: usize, named: &Named, count: usize) -> Vec<Clue> {
+pub fn steps(recording: &Recording, violation: usize, named: &Named, count: usize) -> Vec<Clue> {
+    let (events, topics) = (&recording.events, rules::topics(&recording.verdict.checker));
+    let (has_messages, has_writes) = (topics.contains(&Topic::Messages), topics.contains(&Topic::Writes));
+    let is_meant =
+        |member: &Slot| named.blamed.map_or(named.members.contains(member), |blamed| blamed == *member);
     let of_named = |event: &Event<String>| match event {
-        Event::Send { from, .. } => named.members.contains(from),
-        Event::Deliver { to, .. } => named.members.contains(to),
-        Event::Disk { member, what, .. } => named.members.contains(member) && !READS.contains(&what.as_str()),
-        Event::Append { member, .. } | Event::Sync { member, .. } => named.members.contains(member),
+        Event::Send { from: member, .. } | Event::Deliver { to: member, .. } => {
+            has_messages && is_meant(member)
+        }
+        Event::Disk { member, what, .. } => has_writes && is_meant(member) && !READS.contains(&what.as_str()),
+        Event::Append { member, .. } | Event::Sync { member, .. } => has_writes && is_meant(member),
         _ => false,
     };
     // The event just before the violation may have caused it, whatever it is.
@@ -26,11 +33,12 @@ pub fn steps(events: &[Recorded], violation: usize, named: &Named, count: usize)
     // Invariants look at a message before it is sent.
     let next = events[violation..].iter().find(|kept| !matches!(kept.event, Event::Harness { .. }));
     let breaks = next.filter(|kept| {
-        kept.at == events[violation].at
-            && matches!(kept.event, Event::Send { from, .. } if named.members.contains(&from))
+        (has_messages || has_writes)
+            && kept.at == events[violation].at
+            && matches!(kept.event, Event::Send { from, .. } if is_meant(&from))
     });
     steps.extend(breaks);
-    steps.iter().map(|kept| Clue { at: kept.at, weight: PROOF, text: step(&kept.event) }).collect()
+    steps.iter().map(|kept| Clue { at: kept.at, weight: PROOF, text: step(recording, kept) }).collect()
 }
 
 /// Messages that neither write to a log nor elect a leader.
@@ -53,7 +61,8 @@ const READS: [&str; 2] = ["open", "list"];
 /// for them.
 pub fn messages<'a>(before: &'a [Recorded], named: &'a Named) -> impl Iterator<Item = Clue> + 'a {
     let append = i32::from(MessageType::MsgApp);
-    named.members.iter().flat_map(move |&member| {
+    let meant = named.members.iter().filter(|&&member| named.blamed.is_none_or(|blamed| blamed == member));
+    meant.flat_map(move |&member| {
         let reached = before.iter().rev().find_map(|kept| match kept.event {
             Event::Deliver { from, to, kind, .. } if to == member && kind == append => {
                 let text = format!("the last entries reach m{} (MsgApp from m{})", member + 1, from + 1);
@@ -76,13 +85,19 @@ pub fn messages<'a>(before: &'a [Recorded], named: &'a Named) -> impl Iterator<I
 }
 
 /// A message or a write, without its checksum.
-fn step(event: &Event<String>) -> String {
-    match event {
-        Event::Send { from, to, kind, term, index, .. } => {
-            format!("m{} sends m{} {}, term {term}, index {index}", from + 1, to + 1, kind_name(*kind))
+fn step(recording: &Recording, kept: &Recorded) -> String {
+    match &kept.event {
+        Event::Send { from, to, kind, .. } => {
+            format!("m{} sends m{} {}{}", from + 1, to + 1, kind_name(*kind), content(recording, kept))
         }
-        Event::Deliver { from, to, kind, .. } => {
-            format!("m{} receives {} from m{}", to + 1, kind_name(*kind), from + 1)
+        Event::Deliver { from, to, kind, sum } => {
+            let is_same = |sent: &&Recorded| {
+                sent.at <= kept.at
+                    && matches!(&sent.event, Event::Send { from: by, sum: same, .. } if (by, same) == (from, sum))
+            };
+            let sent = recording.events.iter().rfind(is_same);
+            let content = sent.map_or(String::new(), |sent| content(recording, sent));
+            format!("m{} receives {} from m{}{content}", to + 1, kind_name(*kind), from + 1)
         }
         Event::Append { member, bytes, .. } => {
             format!("m{} writes {bytes} bytes, which are not synced", member + 1)
@@ -92,4 +107,12 @@ fn step(event: &Event<String>) -> String {
         Event::Disk { member, what, name } => format!("m{}: {what} {name}", member + 1),
         other => other.to_string(),
     }
+}
+
+/// The term and the index of a message that is sent, and whether it rejects.
+fn content(recording: &Recording, sent: &Recorded) -> String {
+    let Event::Send { from, to, term, index, .. } = sent.event else { return String::new() };
+    let rejects =
+        if recording.rejections.contains(&(sent.at, from, to, index)) { ", a rejection" } else { "" };
+    format!(", term {term}, index {index}{rejects}")
 }

@@ -1,27 +1,25 @@
-//! Renewals and ends of leases. The history does not have them, only the transcript.
+//! Renewals and ends of leases.
 use super::{
     clue::{CAUSE, Clue},
     named::Named,
+    phrases::milliseconds,
 };
-use detcd_runtime_sim::{Event, Recorded};
+use crate::run::recording::renewals::{self, Renewal};
+use detcd_runtime_sim::Recorded;
 
 /// How many renewals of each lease to show. The last ones decide when it has to end.
 const LAST_RENEWALS: usize = 3;
 
 pub fn renewals(before: &[Recorded], named: &Named) -> Vec<Clue> {
-    named.leases.iter().flat_map(|&lease| renewals_of(before, lease)).collect()
-}
-
-fn renewals_of(before: &[Recorded], lease: i64) -> Vec<Clue> {
-    let request = format!("{KEEP_ALIVE}{lease}");
-    let asked = before.iter().enumerate().rev().filter_map(|(i, kept)| {
-        let Event::Client { client, line } = &kept.event else { return None };
-        let member = line.strip_prefix("> ")?.strip_suffix(request.as_str())?;
-        let answer = answer(before, i, *client).map_or(String::new(), |answer| format!(" → {answer}"));
-        let text = format!("c{client} asks {member} to renew lease {lease}{answer}");
-        Some(Clue { at: kept.at, weight: CAUSE, text })
-    });
-    asked.take(LAST_RENEWALS).collect()
+    let all = renewals::renewals(before);
+    let last =
+        |&lease: &i64| all.iter().rev().filter(move |renewal| renewal.lease == lease).take(LAST_RENEWALS);
+    let clue = |&Renewal { client, member, lease, call, ret, ref answer, .. }: &Renewal| {
+        let took = ret.map_or(String::new(), |ret| format!(" (after {})", milliseconds(ret - call)));
+        let text = format!("c{client} asks m{} to renew lease {lease} → {answer}{took}", member + 1);
+        Clue { at: call, weight: CAUSE, text }
+    };
+    named.leases.iter().flat_map(last).map(clue).collect()
 }
 
 /// The lease of a note such as `lease expired id=1adb3`, and what the member did. Violations and requests name leases in
@@ -37,27 +35,11 @@ pub fn expired(note: &str) -> Option<(i64, String)> {
     Some((lease, format!("cannot revoke lease {lease}, which has expired: {}", error.trim_matches('"'))))
 }
 
-const KEEP_ALIVE: &str = " keep-alive ";
-
-/// The answer to a renewal. None if the client had several in flight: answers do not name their lease.
-fn answer(before: &[Recorded], asked: usize, client: usize) -> Option<&str> {
-    let earlier = before[..asked].iter().filter_map(|kept| line_of_renewal(kept, client));
-    let in_flight: i64 = earlier.map(|line| if line.starts_with('>') { 1_i64 } else { -1 }).sum();
-    let next = before[asked + 1..].iter().find_map(|kept| line_of_renewal(kept, client))?;
-    next.strip_prefix("< ").filter(|_| in_flight == 0)
-}
-
-/// The event's line, if the client asks for a renewal or gets its answer. Requests of the history begin with a number.
-fn line_of_renewal(kept: &Recorded, client: usize) -> Option<&str> {
-    let Event::Client { client: of, line } = &kept.event else { return None };
-    let is_of_renewal = line.starts_with("< ") || line.starts_with("> ") && line.contains(KEEP_ALIVE);
-    (*of == client && is_of_renewal).then_some(line.as_str())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::report::explain::samples::MS;
+    use detcd_runtime_sim::Event;
 
     fn texts(lines: &[&str]) -> Vec<String> {
         let events = lines.iter().map(|&line| Event::Client { client: 3, line: line.to_owned() });
@@ -70,12 +52,12 @@ mod tests {
     fn a_renewal_is_told_with_its_answer() {
         let lines = [
             "> m1 keep-alive 17",
-            "< ok revision=3",
+            "< keep-alive 17: ok ttl=2 revision=3",
             "> m2 keep-alive 7",
             "#4 > m2: get k",
-            "< ok revision=4",
+            "< keep-alive 7: ok ttl=2 revision=4",
         ];
-        assert_eq!(texts(&lines), ["c3 asks m2 to renew lease 7 → ok revision=4"]);
+        assert_eq!(texts(&lines), ["c3 asks m2 to renew lease 7 → ok ttl=2 revision=4 (after 0.0 ms)"]);
     }
 
     #[test]
@@ -89,11 +71,5 @@ mod tests {
         assert_eq!(told(refused), Some((110_003, "cannot".into())));
         assert!(expired(refused).unwrap().1.ends_with("has expired: etcdserver: too many requests"));
         assert_eq!(told("lease revoked id=1"), None);
-    }
-
-    #[test]
-    fn an_answer_that_can_belong_to_another_renewal_is_not_told() {
-        let lines = ["> m1 keep-alive 17", "> m2 keep-alive 7", "< ok revision=4"];
-        assert_eq!(texts(&lines), ["c3 asks m2 to renew lease 7"]);
     }
 }

@@ -10,8 +10,11 @@ mod named;
 mod needed;
 mod phrases;
 mod reads;
+mod rules;
 mod sentence;
 mod text;
+mod topics;
+mod traffic;
 mod words;
 
 pub use text::Detail;

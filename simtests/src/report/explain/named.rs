@@ -1,6 +1,6 @@
 //! The members, terms, revisions and so on that a violation names.
 use super::calls::{impossible, keys, missed_by, revision};
-use crate::run::recording::{Call, CallResult, Evidence, Recording};
+use crate::run::recording::{Call, CallResult, Evidence, Recording, blame::blame};
 use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::Slot;
 use std::collections::BTreeSet;
@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Named {
     pub members: BTreeSet<Slot>,
+    /// The member that the failure blames. It is one of `members`.
+    pub blamed: Option<Slot>,
     pub terms: BTreeSet<u64>,
     pub indexes: BTreeSet<u64>,
     pub revisions: BTreeSet<i64>,
@@ -16,6 +18,8 @@ pub struct Named {
     /// Indexes in the history.
     pub operations: BTreeSet<usize>,
     pub keys: BTreeSet<Vec<u8>>,
+    pub users: BTreeSet<String>,
+    pub files: BTreeSet<String>,
     /// Whether a rule of leases is broken. Their grants and renewals are clues then.
     pub breaks_lease: bool,
     /// Whether the rule is about the keys of a lease. The writes with that lease are clues then.
@@ -25,14 +29,20 @@ pub struct Named {
 /// Words between a noun and its number, as in `terms 4 and 5` or `entries up to 17`.
 const BETWEEN: [&str; 5] = ["and", "up", "to", "from", "of"];
 
+const FILE_ENDINGS: [&str; 4] = [".wal", ".snap", ".db", ".tmp"];
+
 impl Named {
     /// Collects what the verdict's text names, and the keys and revisions of the operations that it lists.
     pub fn by(recording: &Recording) -> Named {
         let mut named = Named::in_text(&recording.verdict.text);
         named.breaks_lease = recording.verdict.checker.starts_with("lease-");
         named.breaks_lease_keys = recording.verdict.checker == "lease-keys";
-        let accused = recording.calls.iter().filter(|call| call.evidence != Evidence::No);
-        named.operations.extend(accused.map(|call| call.id));
+        named.blamed = blame(recording).map(|blame| blame.member);
+        named.members.extend(named.blamed);
+        if impossible(recording).is_some() {
+            let accused = recording.calls.iter().filter(|call| call.evidence != Evidence::No);
+            named.operations.extend(accused.map(|call| call.id));
+        }
         let calls: Vec<&Call> =
             named.operations.iter().filter_map(|&operation| recording.calls.get(operation)).collect();
         for call in calls {
@@ -57,6 +67,14 @@ impl Named {
 
     pub fn in_text(text: &str) -> Named {
         let mut named = Named::default();
+        for word in text.split(|c: char| !c.is_alphanumeric() && !"/.-".contains(c)) {
+            let word = word.trim_end_matches('.');
+            if FILE_ENDINGS.iter().any(|ending| word.contains(ending)) {
+                named.files.insert(word.to_owned());
+            } else if word.len() > "user".len() && word.starts_with("user") && word != "users" {
+                named.users.insert(word.to_owned());
+            }
+        }
         // Text in quotes may hold any word.
         for (i, part) in text.split('"').enumerate() {
             if i % 2 == 1 {

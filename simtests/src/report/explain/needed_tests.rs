@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     plan::token::Engine,
-    run::{self, Choices, Options, Verdict},
+    run::{self, Choices, Options, Verdict, trials::Target},
 };
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ const CANARY: Options = Options {
 
 fn search_with(runs: u64) -> Needed {
     let plan = run::plan(9, CANARY);
-    let outcome = run::run_plan(plan.clone(), CANARY);
+    let outcome = run::run_plan(plan.clone(), Options { record: true, ..CANARY });
     assert!(matches!(outcome.verdict, Verdict::Fail { .. }));
     let at = outcome.failed_ns.expect("it was found during the run");
-    let mut trials = Trials::new("canary", CANARY, Choices::Draw, Duration::from_secs(600), runs);
+    let target = Target::of(&plan, &outcome.recording.expect("it was asked for"));
+    let mut trials = Trials::new(target, CANARY, Choices::Draw, Duration::from_secs(600), runs);
     search(&plan, at, &mut trials)
 }
 

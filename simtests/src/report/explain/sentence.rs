@@ -7,13 +7,33 @@ use crate::run::recording::{Call, Recording};
 
 /// Maximum length of the sentence. Some verdicts hold whole requests, or advice for operators.
 const CHARS_MAX: usize = 400;
+/// Maximum length of a request in the sentence, so that the rest of it is not cut off.
+const REQUEST_CHARS_MAX: usize = 60;
 
 /// Names a stale read and the write that it missed. Any other violation gets the checker's first line.
 pub fn sentence(recording: &Recording) -> String {
     missed_write(recording).unwrap_or_else(|| {
         let text = recording.verdict.text.lines().next().unwrap_or_default();
-        shortened(&without_padding(&with_names(text, &member_names(recording))), CHARS_MAX)
+        shortened(&short_requests(&without_padding(&with_names(text, &member_names(recording)))), CHARS_MAX)
     })
+}
+
+/// Shortens the request in each `#12 (txn if …)`.
+fn short_requests(text: &str) -> String {
+    let (mut short, mut rest) = (String::new(), text);
+    while let Some((head, tail)) = rest.split_once(" (") {
+        short.extend([head, " ("]);
+        let mut depth = 1;
+        let end = tail.find(|c| {
+            depth += i32::from(c == '(') - i32::from(c == ')');
+            depth == 0
+        });
+        let is_request = head.trim_end_matches(|c: char| c.is_ascii_digit()).ends_with('#');
+        let (request, behind) = tail.split_at(end.filter(|_| is_request).unwrap_or(0));
+        short.push_str(&shortened(request, REQUEST_CHARS_MAX));
+        rest = behind;
+    }
+    short + rest
 }
 
 fn missed_write(recording: &Recording) -> Option<String> {
@@ -21,7 +41,7 @@ fn missed_write(recording: &Recording) -> Option<String> {
     let seen = revision(read)?;
     let write = missed_by(read, seen, &recording.calls)?;
     let before = milliseconds(read.call.saturating_sub(write.ret?));
-    let request = |call: &Call| without_padding(&call.request);
+    let request = |call: &Call| shortened(&without_padding(&call.request), REQUEST_CHARS_MAX);
 
     Some(format!(
         "#{} ({} of {}{}) was answered from revision {seen}, although #{} ({}{}) had been acknowledged with revision {} \

@@ -25,3 +25,9 @@ fn long_verdicts_are_cut() {
     let recording = Recording { verdict, calls: Vec::new(), ..stale_read() };
     assert_eq!(sentence(&recording), format!("m1 gives up: …{} …", "a".repeat(386)));
 }
+
+#[test]
+fn a_long_request_does_not_displace_the_rest_of_the_sentence() {
+    let text = format!("#8 (txn (its value) {}) cannot be (so)", "a".repeat(500));
+    assert_eq!(short_requests(&text), format!("#8 (txn (its value) {} …) cannot be (so)", "a".repeat(44)));
+}

@@ -1,8 +1,9 @@
 //! An explanation as text. The verdict and its cause come first, in lines of at most a hundred characters.
 use super::{
-    clue::Clue,
+    clue::{Clue, ROOT},
     needed::{Needed, SEEDS, kind, member_hit, phrase},
-    phrases::{count, relative},
+    phrases::{count, relative, without_padding},
+    rules,
     sentence::sentence,
     words,
 };
@@ -12,6 +13,7 @@ use crate::{
         actors::FIRST_WATCHER,
         recording::{
             Recording,
+            blame::{Blame, blame},
             derive::{self, Role},
         },
     },
@@ -43,9 +45,12 @@ pub struct Explanation<'a> {
 impl fmt::Display for Explanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         wrapped(f, &format!("{}: ", self.recording.verdict.checker), "  ", &sentence(self.recording))?;
-        if !self.steps.is_empty() {
+        let (roots, steps): (Vec<Clue>, Vec<Clue>) =
+            self.steps.iter().cloned().partition(|clue| clue.weight >= ROOT);
+        self.show_blame(f, &roots)?;
+        if !steps.is_empty() {
             writeln!(f, "\nSteps to the violation")?;
-            self.show_events(f, &self.steps)?;
+            self.show_events(f, &steps)?;
         }
         wrapped(f, "  Then ", "    ", &self.members_then())?;
         if let Some(needed) = &self.needed {
@@ -66,6 +71,23 @@ impl fmt::Display for Explanation<'_> {
 }
 
 impl Explanation<'_> {
+    /// The broken rule, the member that broke it, and the steps that went wrong.
+    fn show_blame(&self, f: &mut fmt::Formatter<'_>, roots: &[Clue]) -> fmt::Result {
+        const INDENT: &str = "          ";
+        if let Some(rule) = rules::of(&self.recording.verdict.checker) {
+            wrapped(f, "  Rule:   ", INDENT, rule.sentence)?;
+        }
+        if let Some(Blame { member, why }) = blame(self.recording) {
+            let why = why.map_or(String::new(), |why| format!(", which {why}"));
+            wrapped(f, "  Member: ", INDENT, &format!("m{}{why}", member + 1))?;
+        }
+        for root in roots {
+            let at = relative(root.at, self.recording.verdict.at);
+            wrapped(f, "  Cause:  ", INDENT, &format!("at {at}, {}", without_padding(&root.text)))?;
+        }
+        Ok(())
+    }
+
     fn show_events(&self, f: &mut fmt::Formatter<'_>, events: &[Clue]) -> fmt::Result {
         for clue in events {
             let at = relative(clue.at, self.recording.verdict.at);
@@ -109,6 +131,8 @@ impl Explanation<'_> {
         let at = self.recording.verdict.at;
         let sure = if *is_complete { "The failure needs" } else { "The failure needs at most" };
         let rate = failures.map_or(String::new(), |n| format!("; with only this, {n} of {SEEDS} seeds fail"));
+        let blamed = blame(self.recording).filter(|_| failures.is_some());
+        let rate = rate + &blamed.map_or(String::new(), |blame| format!(" at m{}", blame.member + 1));
         writeln!(f, "\n{sure} ({runs} runs without parts of the plan{rate})")?;
         let (faults, others): (Vec<_>, Vec<_>) = needs.iter().partition(|need| need.part.is_fault());
         if faults.is_empty() {

@@ -30,6 +30,12 @@ class Diagram {
       if (!this.callsOf.has(call.client)) this.callsOf.set(call.client, []);
       this.callsOf.get(call.client).push(call);
     }
+    this.renewalsOf = new Map();
+    for (const renewal of data.renewals) {
+      if (!this.callsOf.has(renewal.client)) this.callsOf.set(renewal.client, []);
+      if (!this.renewalsOf.has(renewal.client)) this.renewalsOf.set(renewal.client, []);
+      this.renewalsOf.get(renewal.client).push(renewal);
+    }
     this.statusesOf = [...Array(this.recording.members).keys()].map(
       (member) => this.recording.standings.filter((status) => status.member === member));
     this.faultRows();
@@ -374,6 +380,14 @@ class Diagram {
       }
       if (call.point) this.drawPoint(call, box);
       this.thing({ ...box, x: box.x - 2, width: box.width + 4 }, { call }, 4);
+    }
+    // Renewals overlap their client's requests, so they are thin bars above them.
+    for (const renewal of this.renewalsOf.get(lane.index) || []) {
+      const end = renewal.ret === null ? this.recording.simulated_ns : renewal.ret;
+      if (end < this.view.from || renewal.call > this.view.upto) continue;
+      const colour = renewal.answer.startsWith("ok") ? colours.point : renewal.answer.startsWith("refused") ? colours.refused : colours.unknown;
+      const box = this.box(renewal.call, end, lane.y, 4, colour);
+      if (box) this.thing({ ...box, x: box.x - 2, width: box.width + 4 }, { renewal }, 5);
     }
   }
 

@@ -5,6 +5,7 @@
 use crate::run::recording::{
     Recording,
     derive::{self, Flight, Track},
+    renewals::{Renewal, renewals},
 };
 use crate::{check::checkers::READER, report::explain::in_short};
 use detcd_jepsen_like::report::escaped;
@@ -22,6 +23,7 @@ struct Data<'a> {
     lines: Vec<String>,
     flights: Vec<Flight>,
     tracks: Vec<Track>,
+    renewals: Vec<Renewal>,
     reader: u32,
     /// The verdict in one sentence.
     sentence: String,
@@ -36,6 +38,7 @@ pub fn page(recording: &Recording) -> String {
         lines: recording.events.iter().map(|kept| kept.event.to_string()).collect(),
         flights: derive::flights(&recording.events),
         tracks: derive::tracks(recording),
+        renewals: renewals(&recording.events),
         reader: READER,
         sentence,
         steps,

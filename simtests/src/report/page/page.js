@@ -250,6 +250,10 @@ function words(what) {
       `${call.ret === null ? `${seconds(call.call)} s, never answered` : during(call.call, call.ret)}; ${point}` +
       (call.accused === "witness" ? "; the checker names it as evidence" : "");
   }
+  if (what.renewal) {
+    const { client, member, lease, answer, call, ret } = what.renewal;
+    return `c${client} → m${member + 1}: renew lease ${lease} → ${answer}\n${ret === null ? `${seconds(call)} s, never answered` : during(call, ret)}`;
+  }
   if (what.flight) {
     const end = what.flight.arrived === null ? "lost" : `arrived after ${((what.flight.arrived - what.flight.sent) / 1e6).toFixed(3)} ms`;
     return `${data.lines[what.flight.send_event]}\nsent at ${seconds(what.flight.sent)} s, ${end}`;
@@ -276,6 +280,7 @@ function click(what, at, lane) {
   picked = diagram.picked = what && !what.span ? what : null;
   let event = null;
   if (what && what.call) event = Math.abs(at - what.call.call) < Math.abs(at - (what.call.ret || Infinity)) ? what.call.call_event : what.call.ret_event;
+  else if (what && what.renewal) event = what.renewal.event;
   else if (what && what.flight) event = what.flight.send_event;
   else if (what && what.fault) event = what.fault.event;
   else if (what && what.reply) event = eventAt(what.reply.at);

@@ -244,7 +244,7 @@ pub fn asked(events: &[Recorded]) -> BTreeMap<usize, Asked> {
 }
 
 /// The members that a text names as m1, m2.
-fn mentioned(text: &str) -> impl Iterator<Item = Slot> + '_ {
+pub fn mentioned(text: &str) -> impl Iterator<Item = Slot> + '_ {
     text.split(|c: char| !c.is_ascii_alphanumeric())
         .filter_map(|word| word.strip_prefix('m')?.parse::<usize>().ok()?.checked_sub(1))
 }

@@ -2,16 +2,24 @@
 //! simulator.
 //!
 //! A run is recorded only with [`Options::record`](crate::run::Options::record), which does not change its digest.
+pub mod blame;
 pub mod derive;
+pub mod entries;
 pub mod points;
 pub mod recorder;
+pub mod renewals;
+pub mod requests;
+mod states;
 
 use self::points::Point;
 use crate::{check::spec::TracedStep, check::verdict::Verdict};
 use detcd_jepsen_like::history::{KeyValue, Operation};
 use detcd_runtime_sim::{Digest, Event, Recorded, Slot};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The version of the format. Readers refuse any other.
 pub const FORMAT: u32 = 1;
@@ -38,6 +46,15 @@ pub struct Recording {
     #[serde(rename = "standings")]
     pub raft_statuses: Vec<RaftStatus>,
     pub counts: BTreeMap<String, u64>,
+    /// The entries that some member has applied.
+    #[serde(default)]
+    pub log: Vec<LoggedEntry>,
+    /// The first state of a member that does not follow from the log.
+    #[serde(default)]
+    pub divergence: Option<Divergence>,
+    /// The messages that reject a request: their time, sender, receiver and index.
+    #[serde(default)]
+    pub rejections: BTreeSet<(u64, Slot, Slot, u64)>,
     /// The durable files of the members' logs at the end.
     #[serde(skip)]
     pub files: Vec<MemberFile>,
@@ -46,6 +63,34 @@ pub struct Recording {
     pub lives: Vec<MemberFile>,
     #[serde(skip)]
     pub raft_steps: RaftSteps,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedEntry {
+    pub index: u64,
+    /// When the first member was seen to have applied it.
+    pub at: u64,
+    pub kind: EntryKind,
+    /// Its index, term, request and client.
+    pub text: String,
+}
+
+/// The part of the state that an entry is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EntryKind {
+    Members,
+    Users,
+    Compaction,
+    Other,
+}
+
+/// The step in which a member's state left the one that its log leads to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Divergence {
+    pub at: u64,
+    pub member: Slot,
+    pub text: String,
 }
 
 /// Every step of Raft. Not compared: the events differ if the steps do.

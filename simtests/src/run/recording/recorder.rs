@@ -1,12 +1,12 @@
 //! Records a run while it lasts.
 use super::{
     Call, CallResult, Change, Evidence, FORMAT, Line, MemberFile, RaftStatus, RaftSteps, Recording, Reply,
-    WatchStream, Watcher, derive, points::points,
+    WatchStream, Watcher, derive, points::points, states::StateRecorder,
 };
 use crate::{
     check::checkers::{self, RunHistory},
     check::spec::StepRecorder,
-    run::actors::FIRST_WATCHER,
+    run::{actors::FIRST_WATCHER, harness::Harness},
     world::client::{
         Short, ShortOutcome,
         watcher::{Stream, WatchHistory},
@@ -17,7 +17,7 @@ use crate::{
 use detcd_driver::recorder::{MemorySink, Recording as LifeRecording};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
-use detcd_runtime_sim::{Recorded, Slot, World, WorldHandle, observer};
+use detcd_runtime_sim::{Recorded, Slot, World, observer};
 use std::sync::Arc;
 
 pub struct RunRecorder {
@@ -25,6 +25,7 @@ pub struct RunRecorder {
     raft_statuses: Shared<Vec<RaftStatus>>,
     raft_steps: StepRecorder,
     lives: Lives,
+    states: StateRecorder,
 }
 
 /// The recording of each life of each member, in the order of their starts.
@@ -35,13 +36,15 @@ const GROUP_BYTES: usize = 256 << 10;
 
 impl RunRecorder {
     /// The world must keep its events.
-    pub fn begin(handle: &WorldHandle, plan: String) -> RunRecorder {
+    pub fn begin(harness: &Harness) -> RunRecorder {
         let raft_statuses = Shared::<Vec<RaftStatus>>::default();
         let observer = RaftStatusObserver { last: Vec::new(), raft_statuses: raft_statuses.clone() };
         let raft_steps = StepRecorder::default();
         let lives = Lives::default();
         let recorded = lives.clone();
-        handle.enter(|world| {
+        let states = StateRecorder::new(harness);
+        harness.cluster.handle().enter(|world| {
+            world.add_observer(states.clone());
             world.add_observer(observer);
             world.add_observer(raft_steps.clone());
             world.traces_raft = true;
@@ -51,18 +54,13 @@ impl RunRecorder {
                 LifeRecording { sink: Box::new(sink), hidden_by: None }
             }));
         });
-        RunRecorder { plan, raft_statuses, raft_steps, lives }
+        RunRecorder { plan: harness.plan.to_string(), raft_statuses, raft_steps, lives, states }
     }
 
     /// Returns everything but the verdict. `times`: see [`crate::world::client::HistoryRecorder::times`].
-    pub fn finish(
-        self,
-        seed: u64,
-        world: &mut World,
-        seen: RunHistory,
-        times: &[u64],
-        histories: &[WatchHistory],
-    ) -> Recording {
+    pub fn finish(self, harness: &Harness, world: &mut World, seen: RunHistory, times: &[u64]) -> Recording {
+        let (seed, histories) = (harness.plan.seed, &harness.watch_histories);
+        let replayed = self.states.finish(world, seen.history);
         let events = world.take_events().unwrap_or_default();
         let raft_statuses = std::mem::take(&mut *self.raft_statuses.lock());
         let watchers = (FIRST_WATCHER..).zip(histories).map(|(number, history)| watcher(number, history));
@@ -81,6 +79,9 @@ impl RunRecorder {
             files: files(world),
             lives: lives(&self.lives),
             raft_steps: RaftSteps(Arc::new(self.raft_steps.take())),
+            log: replayed.log,
+            divergence: replayed.divergence,
+            rejections: replayed.rejections,
             events,
             ..Recording::default()
         }

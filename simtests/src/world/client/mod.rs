@@ -199,12 +199,22 @@ impl Client {
         self.note(format_args!("> m{} keep-alive {lease}", self.member + 1));
         let (call, sent_ns, clocks) = (Call::KeepAlive(lease), handle.now(), self.cluster.clocks());
         let outcome = self.call(call.clone()).await;
-        self.note(format_args!("< {}", ShortOutcome(&outcome)));
+        self.note_renewal(lease, &outcome);
         if matches!(outcome, Outcome::Ok(_)) {
             self.count("client: lease renewed");
         }
         self.report(ClientEvent::Ended { call: &call, sent_ns, clocks: &clocks, outcome: &outcome });
         Ended::Answered(outcome)
+    }
+
+    /// Notes the answer to a renewal, with its lease and the promised time. The digest covers only the outcome.
+    fn note_renewal(&self, lease: i64, outcome: &Outcome) {
+        let hashed = texts::line(format_args!("< {}", ShortOutcome(outcome)));
+        let shown = texts::line(format_args!("< keep-alive {lease}: {}", texts::ShortRenewal(outcome)));
+        let client = self.number as usize;
+        let (hashed, shown) =
+            (Event::Client { client, line: &*hashed }, Event::Client { client, line: &*shown });
+        self.cluster.handle().enter(|world| world.record_as(&hashed, &shown));
     }
 
     /// Sends a call over this client's link, and waits for the answer until its timeout.

@@ -76,3 +76,17 @@ impl fmt::Display for ShortOutcome<'_> {
         }
     }
 }
+
+/// The outcome of a renewal, with the time that it promises.
+pub(super) struct ShortRenewal<'a>(pub &'a Outcome);
+
+impl fmt::Display for ShortRenewal<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Outcome::Ok(Response::LeaseGrant { revision, ttl, .. }) => {
+                write!(f, "ok ttl={ttl} revision={revision}")
+            }
+            other => ShortOutcome(other).fmt(f),
+        }
+    }
+}

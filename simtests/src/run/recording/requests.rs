@@ -1,5 +1,5 @@
 //! Clients' requests and answers, as histories and texts have them.
-use crate::run::recording::recorder::asked_text;
+use super::recorder::asked_text;
 use detcd_core::{
     Outcome as Answer, Reply,
     state::tally::{OPERATIONS, operation},

@@ -1,0 +1,38 @@
+//! Finds the entry that made a difference from the model. Members are compared only now and then, so the core applies
+//! the log once more, and is compared after each entry.
+use super::{ModelComparison, compare_hash, compare_view};
+use crate::{check::checkers::WrittenLogs, world::cluster::Cluster};
+use detcd_proto::raftpb::Entry;
+use std::collections::BTreeMap;
+
+impl ModelComparison {
+    /// The first entry after which the core differs from the model, the revision then, and the difference. None if the
+    /// entries are applied rightly: the member's state has another origin then, such as a restart.
+    pub fn first_entry<'a>(
+        &self,
+        cluster: &Cluster,
+        written: &WrittenLogs,
+        log: &'a BTreeMap<u64, Entry>,
+    ) -> Option<(&'a Entry, i64, String)> {
+        let (mut model, applied) = self.first_model(cluster);
+        let (mut state, from) = written.first_state(cluster);
+        for (&index, entry) in log.range(from.min(applied + 1)..) {
+            if index >= from {
+                state.apply(entry, &mut Vec::new());
+            }
+            if index > applied {
+                model.apply(entry).ok()?;
+            }
+            if index < from || index <= applied {
+                continue;
+            }
+            let view = state.view();
+            let compared =
+                compare_view(&model, &view).and_then(|()| compare_hash(&model, &view, model.revision));
+            if let Err(difference) = compared {
+                return Some((entry, view.keyspace.revision(), difference.to_string()));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,106 @@
+//! The rule of each checker in a sentence, and the kinds of events that can lead to its violation.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// The last messages of the member.
+    Messages,
+    /// Its last writes, syncs and changes of files.
+    Writes,
+    /// The last acknowledgement of each follower.
+    Acknowledgements,
+    /// Damage to its disk, and its last start.
+    Start,
+    /// The last membership changes.
+    Members,
+    /// The last changes of users and roles.
+    Users,
+    /// The last compaction.
+    Compaction,
+    /// The messages since everything healed, in sums.
+    Traffic,
+}
+
+use Topic::{Acknowledgements, Compaction, Members, Messages, Start, Traffic, Users, Writes};
+
+pub struct Rule {
+    checker: &'static str,
+    pub sentence: &'static str,
+    topics: &'static [Topic],
+}
+
+const fn rule(checker: &'static str, topics: &'static [Topic], sentence: &'static str) -> Rule {
+    Rule { checker, sentence, topics }
+}
+
+const RULES: &[Rule] = &[
+    rule("linearizability", &[], "all answers fit one order of the requests, which keeps real time"),
+    rule("watch", &[], "a watcher gets each wanted change once, in order"),
+    rule("lease-promise", &[], "a lease lives as long as its grant or last renewal promised"),
+    rule("lease-late", &[], "a lease that is not renewed ends"),
+    rule("lease-truth", &[], "answers about a lease are true"),
+    rule("lease-keys", &[], "a lease and its keys name each other"),
+    rule("turns", &[], "a lock goes to the oldest key that waits for it"),
+    rule("fencing", &[], "only the holder of a lock writes under it"),
+    rule("auth", &[Users], "a request succeeds exactly if its user's permissions allow it"),
+    rule("status", &[Start, Messages], "a member's term, commit index and revision never fall"),
+    rule("same-state", &[Start], "members that applied the same entries show the same data"),
+    rule("equal-state", &[Start], "members that applied the same entries show the same data"),
+    rule("state-of-log", &[Start], "a member's data follow from its log"),
+    rule("reference-model", &[], "members and the reference model get the same state from the same log"),
+    rule("acknowledged", &[Start], "an acknowledged write stays"),
+    rule("membership", &[Members], "the list of members follows from the log"),
+    rule("readiness", &[Members], "only a learner that has caught up is promoted"),
+    rule("retention", &[], "automatic compaction keeps what its settings say"),
+    rule("compaction", &[Compaction, Start], "a compaction removes its records, and keeps up with writers"),
+    rule("convergence", &[Traffic, Members], "members agree soon after everything healed"),
+    rule("liveness", &[Traffic, Members], "the cluster answers soon after everything healed"),
+    rule("pace", &[Traffic], "a healthy cluster is as fast as its links, disks and settings allow"),
+    rule("raft-spec", &[Messages], "each step of a member is an action of Raft's specification"),
+    rule("one-leader-per-term", &[Messages], "a term has at most one leader"),
+    rule("vote-durable", &[Messages, Writes], "a vote is on disk before it is sent"),
+    rule("acknowledgement-durable", &[Messages, Writes], "entries are on disk before they are acknowledged"),
+    rule("committed-durable", &[Acknowledgements, Writes], "a committed entry is on a majority of disks"),
+    rule("committed-stays", &[Messages, Writes], "a committed entry is never overwritten"),
+    rule("same-entry", &[Messages, Writes], "entries of the same index and term are equal"),
+    rule("hard-state", &[Start, Messages], "a member's term, vote and commit index never go back"),
+    rule("log-contiguous", &[Messages, Writes], "a log has no gap"),
+    rule("checkpoint-durable", &[Writes], "the log names a checkpoint only when all of it is durable"),
+    rule("forgets-safely", &[Writes], "a member keeps the files that its next start could need"),
+    rule("recovery", &[Start], "a member starts with all that was durable on a sound disk"),
+    rule("damage", &[Start], "a member with a damaged log refuses to start"),
+    rule("lost-tail", &[Messages, Writes], "a member that lost committed entries takes no part in elections"),
+    rule("corruption", &[Compaction], "the members' own comparison of hashes finds no difference"),
+    rule("panic", &[Start, Messages], "no assertion of a member fails"),
+    rule("wire", &[Messages], "every message can be decoded"),
+    rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),
+    rule("bounded-queues", &[Messages], "no queue grows without limit"),
+];
+
+pub fn of(checker: &str) -> Option<&'static Rule> {
+    RULES.iter().find(|rule| rule.checker == checker)
+}
+
+/// A checker without a rule gets the last messages and writes.
+pub fn topics(checker: &str) -> &'static [Topic] {
+    of(checker).map_or(&[Messages, Writes], |rule| rule.topics)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_checker_of_the_manual_has_a_rule() {
+        let manual = include_str!("../../../../docs/simulator-checks.md");
+        let (_, table) = manual.split_once("## Names in failures").expect("the manual has this section");
+        let rows =
+            table.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
+        let names: Vec<&str> = rows
+            .filter_map(|row| row.split('|').nth(1))
+            .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+            .collect();
+        assert!(names.len() > 40, "{names:?}");
+        let missing: Vec<&str> = names.into_iter().filter(|name| of(name).is_none()).collect();
+        assert_eq!(missing, [""; 0]);
+    }
+}

@@ -1,0 +1,167 @@
+//! Steps that a kind of violation depends on: entries of the log, a member's last start, the files and users that the
+//! verdict names.
+use super::{
+    clue::{CAUSE, Clue, PROOF, ROOT},
+    named::Named,
+    phrases::{member_names, note, shortened, with_names},
+    rules::{self, Topic},
+    traffic,
+};
+use crate::run::recording::{EntryKind, LoggedEntry, Recording};
+use detcd_proto::raftpb::MessageType;
+use detcd_runtime_sim::{Event, Recorded, Slot};
+use std::collections::BTreeMap;
+
+/// How many of the last entries or events of one kind to show.
+const LAST: usize = 3;
+
+/// `before` holds the events up to the violation.
+pub fn clues(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
+    let mut clues = Vec::new();
+    let divergence = recording.divergence.iter();
+    clues.extend(divergence.map(|found| Clue { at: found.at, weight: ROOT, text: found.text.clone() }));
+    clues.extend(lost_entries(recording, before));
+    clues.extend(files(before, named));
+    let topics = rules::topics(&recording.verdict.checker);
+    // For a rule of Raft, the request in an entry does not matter.
+    if !topics.iter().any(|topic| matches!(topic, Topic::Messages | Topic::Writes)) {
+        clues.extend(entries(recording, |entry| named.indexes.contains(&entry.index)));
+    }
+    for topic in topics {
+        match topic {
+            Topic::Messages | Topic::Writes => {}
+            Topic::Acknowledgements => clues.extend(traffic::acknowledgements(recording, before, named)),
+            Topic::Traffic => clues.extend(traffic::sums(recording, before, named)),
+            Topic::Start => {
+                clues.extend(named.blamed.into_iter().flat_map(|member| start(recording, before, member)))
+            }
+            Topic::Members => clues.extend(membership(recording, before)),
+            Topic::Users => clues.extend(users(recording, named)),
+            Topic::Compaction => {
+                clues.extend(entries(recording, |entry| entry.kind == EntryKind::Compaction).take(1))
+            }
+        }
+    }
+    clues
+}
+
+/// The last entries of a kind that were applied before the violation, the newest first.
+fn entries(recording: &Recording, is_meant: impl Fn(&LoggedEntry) -> bool) -> impl Iterator<Item = Clue> {
+    let applied =
+        recording.log.iter().rev().filter(move |entry| entry.at <= recording.verdict.at && is_meant(entry));
+    applied.take(LAST).map(|entry| Clue {
+        at: entry.at,
+        weight: CAUSE,
+        text: format!("{} is applied", entry.text),
+    })
+}
+
+/// The last membership changes after the first members, and what the operator tried last.
+fn membership(recording: &Recording, before: &[Recorded]) -> Vec<Clue> {
+    let operator = before.iter().rev().find_map(|kept| match &kept.event {
+        Event::Harness { line } if line.starts_with("the operator: ") => {
+            Some(Clue { at: kept.at, weight: CAUSE, text: line.clone() })
+        }
+        _ => None,
+    });
+    let Some(operator) = operator else { return Vec::new() };
+    let is_change =
+        |entry: &LoggedEntry| entry.kind == EntryKind::Members && entry.text.contains("proposed by");
+    entries(recording, is_change).chain([operator]).collect()
+}
+
+/// The last changes of the named users and of roles, and the last login of each named user.
+fn users(recording: &Recording, named: &Named) -> Vec<Clue> {
+    let request = |entry: &LoggedEntry| entry.text.split(';').next().unwrap_or_default().to_owned();
+    let is_named =
+        |entry: &LoggedEntry| named.users.iter().any(|user| request(entry).contains(user.as_str()));
+    let is_login = |entry: &LoggedEntry| entry.text.contains("(log in ");
+    let is_change = |entry: &LoggedEntry| entry.kind == EntryKind::Users && !is_login(entry);
+    let of_named = entries(recording, |entry| is_change(entry) && is_named(entry));
+    let others = entries(recording, |entry| is_change(entry) && !is_named(entry)).take(2);
+    let login = entries(recording, |entry| is_login(entry) && is_named(entry)).take(1);
+    of_named.chain(others).chain(login).collect()
+}
+
+/// The last restart of a member: how its life before ended, what it found, and its warnings meanwhile.
+fn start(recording: &Recording, before: &[Recorded], of: Slot) -> Vec<Clue> {
+    // Later restarts cannot have caused a wrong state.
+    let until =
+        recording.divergence.as_ref().filter(|found| found.member == of).map_or(u64::MAX, |found| found.at);
+    let before = &before[..before.partition_point(|kept| kept.at <= until)];
+    let is_death = |kept: &Recorded| matches!(kept.event, Event::Died { member, .. } if member == of);
+    let Some(died) = before.iter().rposition(is_death) else { return Vec::new() };
+    let (name, names) = (of + 1, member_names(recording));
+    let mut clues = Vec::new();
+    for kept in &before[died..] {
+        let text = match &kept.event {
+            Event::Died { member, power } if *member == of => {
+                format!("m{name} {}", if *power { "loses power" } else { "ends" })
+            }
+            Event::Note { member, line } if *member == of && note(line).starts_with("booted ") => {
+                let found = line.find("term=").map_or("", |at| &line[at..]);
+                clues.push(Clue {
+                    at: kept.at,
+                    weight: CAUSE,
+                    text: format!("m{name} starts again with {found}"),
+                });
+                break;
+            }
+            Event::Note { member, line } if *member == of => {
+                format!("m{name} {}", with_names(note(line), &names))
+            }
+            _ => continue,
+        };
+        clues.push(Clue { at: kept.at, weight: CAUSE, text: shortened(&text, 200) });
+    }
+    clues
+}
+
+/// The first start of a member whose log lacks entries that it had acknowledged in the same term.
+fn lost_entries(recording: &Recording, before: &[Recorded]) -> Option<Clue> {
+    let mut acknowledged: BTreeMap<Slot, (u64, u64)> = BTreeMap::new();
+    let field = |line: &str, name: &str| {
+        line.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok())
+    };
+    for kept in before {
+        match kept.event {
+            Event::Send { from, to, kind, term, index, .. }
+                if kind == MessageType::MsgAppResp as i32
+                    && !recording.rejections.contains(&(kept.at, from, to, index)) =>
+            {
+                let newest = acknowledged.entry(from).or_default();
+                *newest = (term, index).max(*newest);
+            }
+            Event::Disk { member, ref what, .. } if what == "wiped" => drop(acknowledged.remove(&member)),
+            Event::Note { member, ref line } if note(line).starts_with("booted ") => {
+                let Some(&(term, index)) = acknowledged.get(&member) else { continue };
+                let last = field(line, "last-index=")?;
+                if last < index && field(line, "term=")? <= term {
+                    let name = member + 1;
+                    let text = format!(
+                        "m{name} starts with a log that ends at {last}, and had acknowledged entries up to {index}"
+                    );
+                    // Where the verdict is about something else, the member may have had all entries back in time.
+                    let is_of_log = !rules::topics(&recording.verdict.checker).contains(&Topic::Traffic);
+                    return Some(Clue { at: kept.at, weight: if is_of_log { PROOF } else { CAUSE }, text });
+                }
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+/// The last things that the blamed member did to the files that the verdict names.
+fn files(before: &[Recorded], named: &Named) -> Vec<Clue> {
+    let touches = |kept: &Recorded| match &kept.event {
+        Event::Disk { member, what, name }
+            if named.blamed == Some(*member)
+                && named.files.iter().any(|file| name.ends_with(file.as_str())) =>
+        {
+            Some(Clue { at: kept.at, weight: CAUSE, text: format!("m{}: {what} {name}", member + 1) })
+        }
+        _ => None,
+    };
+    before.iter().rev().filter_map(touches).take(2).collect()
+}

@@ -1,0 +1,95 @@
+//! Messages in sums: who has acknowledged what, and what members that make no progress send each other.
+use super::{
+    clue::{CAUSE, Clue, PROOF},
+    named::Named,
+    phrases::{count, milliseconds, note},
+};
+use crate::run::recording::{Recording, derive};
+use detcd_proto::raftpb::MessageType;
+use detcd_runtime_sim::{Event, Recorded, Slot, event::kind_name};
+use std::collections::BTreeMap;
+
+/// The last answer to entries that each follower has given the blamed member.
+pub fn acknowledgements(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
+    let mut last: BTreeMap<Slot, Clue> = BTreeMap::new();
+    let mut flights = derive::flights(before);
+    flights.sort_by_key(|flight| flight.arrived);
+    for flight in flights.iter().filter(|flight| named.blamed == Some(flight.to)) {
+        let (Some(at), Event::Send { from, to, kind, term, index, .. }) =
+            (flight.arrived, &before[flight.send_event].event)
+        else {
+            continue;
+        };
+        if *kind == MessageType::MsgAppResp as i32 {
+            let is_rejection = recording.rejections.contains(&(flight.sent, *from, *to, *index));
+            let what = if is_rejection { "rejects entries after" } else { "acknowledges entries up to" };
+            let text =
+                format!("the last answer of m{} to m{} {what} {index}, in term {term}", from + 1, to + 1);
+            last.insert(*from, Clue { at, weight: PROOF, text });
+        }
+    }
+    last.into_values().collect()
+}
+
+#[derive(Default)]
+struct Sum {
+    sent: usize,
+    rejecting: usize,
+    lost: usize,
+}
+
+/// Maximum number of pairs of members to show.
+const PAIRS_MAX: usize = 4;
+
+/// Sums up the elections since everything healed, and the messages from and to the blamed member.
+pub fn sums(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
+    let is_healing =
+        |kept: &Recorded| matches!(&kept.event, Event::Harness { line } if line == "everything heals");
+    let healed = before.iter().position(is_healing);
+    let since = &before[healed.unwrap_or(0)..];
+    let mut pairs: BTreeMap<(Slot, Slot), BTreeMap<i32, Sum>> = BTreeMap::new();
+    for (i, kept) in since.iter().enumerate() {
+        let Event::Send { from, to, kind, index, .. } = kept.event else { continue };
+        if named.blamed.is_none_or(|member| member == from || member == to) {
+            let sum = pairs.entry((from, to)).or_default().entry(kind).or_default();
+            sum.sent += 1;
+            sum.rejecting += usize::from(recording.rejections.contains(&(kept.at, from, to, index)));
+            // The event of a loss follows that of the message.
+            sum.lost +=
+                usize::from(since.get(i + 1).is_some_and(|next| matches!(next.event, Event::Drop { .. })));
+        }
+    }
+    let mut pairs: Vec<_> = pairs.into_iter().collect();
+    let oddity = |kinds: &BTreeMap<i32, Sum>| -> (usize, usize) {
+        (kinds.values().map(|sum| sum.rejecting).sum(), kinds.values().map(|sum| sum.sent - sum.lost).sum())
+    };
+    pairs.sort_by_key(|(_, kinds)| std::cmp::Reverse(oddity(kinds)));
+    let notes = |start: &str| {
+        let is_meant = |kept: &&Recorded| matches!(&kept.event, Event::Note { line, .. } if note(line).starts_with(start));
+        since.iter().filter(is_meant).count()
+    };
+    let at = recording.verdict.at;
+    let lasted = milliseconds(at.saturating_sub(since.first().map_or(0, |kept| kept.at)));
+    let (elections, leaders) =
+        (count(notes("became candidate"), "candidacy").replace("ys", "ies"), notes("became leader"));
+    let begun = if healed.is_some() { "everything healed" } else { "the run began" };
+    let head = format!("in the {lasted} since {begun}: {elections}, {}", count(leaders, "new leader"));
+    let lines = pairs
+        .iter()
+        .take(PAIRS_MAX)
+        .map(|((from, to), kinds)| format!("m{} sent m{} {}", from + 1, to + 1, most_frequent(kinds)));
+    [head].into_iter().chain(lines).map(|text| Clue { at, weight: CAUSE, text }).collect()
+}
+
+/// The three most frequent kinds, as in `40 MsgAppResp (38 reject), 12 MsgHeartbeatResp (12 lost)`.
+fn most_frequent(kinds: &BTreeMap<i32, Sum>) -> String {
+    let mut kinds: Vec<(&i32, &Sum)> = kinds.iter().collect();
+    kinds.sort_by_key(|(_, sum)| std::cmp::Reverse((sum.rejecting, sum.sent)));
+    let texts = kinds.into_iter().take(3).map(|(&kind, sum)| {
+        let odd = [(sum.rejecting, "reject"), (sum.lost, "lost")].into_iter().filter(|&(n, _)| n > 0);
+        let odd: Vec<String> = odd.map(|(n, what)| format!("{n} {what}")).collect();
+        let odd = if odd.is_empty() { String::new() } else { format!(" ({})", odd.join(", ")) };
+        format!("{} {}{odd}", sum.sent, kind_name(kind))
+    });
+    texts.collect::<Vec<_>>().join(", ")
+}
