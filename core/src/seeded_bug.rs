@@ -223,6 +223,24 @@ bugs! {
         "a learner counts as ready once it has acknowledged any entry";
     RefusedRemovalProposed = "refused_removal_proposed", "own", "":
         "a removal that is refused as unsafe is proposed nevertheless";
+    TokenSurvivesPasswordChange = "token_survives_password_change", "own", "":
+        "a token stays valid when its user gets a new password";
+    TokenSurvivesUserDeletion = "token_survives_user_deletion", "own", "":
+        "a token stays valid when its user is deleted, and serves the next user of that name";
+    TokensSurviveSnapshot = "tokens_survive_snapshot", "own", "":
+        "a member that catches up by a snapshot keeps tokens that the skipped entries dropped";
+    LoginRacesPasswordChange = "login_races_password_change", "own", "":
+        "a login gets its token although the password changed while it was checked";
+    SnapshotForAnyUser = "snapshot_for_any_user", "own", "":
+        "Snapshot needs a login, and not the role root";
+    LeaseRevokeUnchecked = "lease_revoke_unchecked", "own", "":
+        "a user revokes a lease with keys that it may not write";
+    DeniedGrantTakesEffect = "denied_grant_takes_effect", "own", "":
+        "a role is granted before the caller's permission is checked";
+    DeletedRoleStaysWithUsers = "deleted_role_stays_with_users", "own", "":
+        "users keep a deleted role on all members";
+    RevokedRangeStays = "revoked_range_stays", "own", "":
+        "a role keeps a revoked permission for an interval on all members";
 }
 
 /// The seeded bug that a member runs with, if any.

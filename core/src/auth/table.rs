@@ -160,6 +160,16 @@ impl Table {
         }
     }
 
+    /// For `SeededBug::DeletedRoleStaysWithUsers`: undoes the changes of users since `before`.
+    pub(crate) fn keep_users_of(&mut self, before: Table) {
+        self.users = before.users;
+    }
+
+    /// For `SeededBug::RevokedRangeStays`: undoes the changes of roles since `before`.
+    pub(crate) fn keep_roles_of(&mut self, before: Table) {
+        self.roles = before.roles;
+    }
+
     pub fn enable(&mut self) -> Result<(), ClientError> {
         if self.is_enabled {
             return Ok(());

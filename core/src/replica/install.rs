@@ -120,7 +120,9 @@ impl Replica {
             self.expelled(None);
         }
         // The entries that were skipped may have dropped any token.
-        effects.push(Effect::Tokens(TokenChange::AllDropped));
+        if !self.config.bugs.has(SeededBug::TokensSurviveSnapshot) {
+            effects.push(Effect::Tokens(TokenChange::AllDropped));
+        }
         effects.note(Note::SnapshotApplied { index, term: log_position.term, revision });
     }
 }

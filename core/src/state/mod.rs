@@ -25,7 +25,7 @@ pub use v2::published as v2_published;
 use unknown::Content;
 
 use crate::{
-    ClientError, Config, MemberId, Outcome, Reply, View,
+    ClientError, Config, MemberId, Outcome, Reply, SeededBug, View,
     auth::{self, Principal, TokenChange, bcrypt::Origin},
     command, lease, quota,
     store::{Change, Store},
@@ -248,7 +248,9 @@ impl State {
             self.check_quota(fits, Reply::LeaseGrant(response), Event::LeaseGranted(id))
         } else if let Some(revoke) = &request.lease_revoke {
             self.reject_if_corrupt()?;
-            self.auth.permit_lease_change(&who, &self.leases, revoke.id)?;
+            if !self.store.bugs.has(SeededBug::LeaseRevokeUnchecked) {
+                self.auth.permit_lease_change(&who, &self.leases, revoke.id)?;
+            }
             let changes_before = changes.len();
             let response = self.revoke(revoke.id, changes)?;
             self.tally_mut().revoked(changes.len() - changes_before);

@@ -2,7 +2,7 @@
 //! member decides alike. The permissions themselves are checked in [`auth`](crate::auth).
 use super::{Event, Executed, State, unsupported};
 use crate::{
-    ClientError, Reply,
+    ClientError, Reply, SeededBug,
     auth::{
         Principal, ROOT, TokenChange, base64,
         bcrypt::{self, Origin},
@@ -26,7 +26,7 @@ impl State {
     /// Applies a request about users and roles. Any other request is unknown.
     pub(super) fn auth(&mut self, origin: Origin, who: &Principal, request: InternalRaftRequest) -> Executed {
         let header = self.header();
-        let table = &mut self.auth;
+        let (table, bugs) = (&mut self.auth, self.store.bugs);
         if let Some(request) = request.authenticate {
             return self.authenticate(origin.index, *request);
         }
@@ -48,6 +48,11 @@ impl State {
         if !changes_auth(&request) {
             return Err(unsupported("it asks for nothing that is known"));
         }
+        if bugs.has(SeededBug::DeniedGrantTakesEffect)
+            && let Some(request) = &request.auth_user_grant_role
+        {
+            table.grant_role(&request.user, &request.role).ok();
+        }
         table.permit_admin(who)?;
         if request.auth_enable.is_some() {
             table.enable()?;
@@ -59,7 +64,7 @@ impl State {
             self.add_user(origin, *request)
         } else if let Some(request) = request.auth_user_delete {
             table.delete_user(&request.name)?;
-            let event = Event::Tokens(TokenChange::Dropped { user: request.name });
+            let event = drop_tokens(request.name, bugs.has(SeededBug::TokenSurvivesUserDeletion));
             Ok((Reply::UserDelete(AuthUserDeleteResponse { header }), event))
         } else if let Some(request) = request.auth_user_change_password {
             self.change_password(origin, *request)
@@ -76,13 +81,22 @@ impl State {
             table.add_role(&request.name)?;
             without_event(Reply::RoleAdd(AuthRoleAddResponse { header }))
         } else if let Some(request) = request.auth_role_delete {
+            let before = bugs.has(SeededBug::DeletedRoleStaysWithUsers).then(|| table.clone());
             table.delete_role(&request.role)?;
+            if let Some(before) = before {
+                table.keep_users_of(before);
+            }
             without_event(Reply::RoleDelete(AuthRoleDeleteResponse { header }))
         } else if let Some(request) = request.auth_role_grant_permission {
             table.grant_permission(&request.name, request.perm)?;
             without_event(Reply::RoleGrantPermission(AuthRoleGrantPermissionResponse { header }))
         } else if let Some(request) = request.auth_role_revoke_permission {
+            let stays = bugs.has(SeededBug::RevokedRangeStays) && !request.range_end.is_empty();
+            let before = stays.then(|| table.clone());
             table.revoke_permission(&request.role, &request.key, &request.range_end)?;
+            if let Some(before) = before {
+                table.keep_roles_of(before);
+            }
             without_event(Reply::RoleRevokePermission(AuthRoleRevokePermissionResponse { header }))
         } else {
             let roles = names(table.roles().map(|(name, _)| name));
@@ -129,8 +143,14 @@ impl State {
         };
         self.auth.change_password(&request.name, password)?;
         let reply = AuthUserChangePasswordResponse { header: self.header() };
-        Ok((Reply::UserChangePassword(reply), Event::Tokens(TokenChange::Dropped { user: request.name })))
+        let event = drop_tokens(request.name, self.store.bugs.has(SeededBug::TokenSurvivesPasswordChange));
+        Ok((Reply::UserChangePassword(reply), event))
     }
+}
+
+/// The event that ends a user's tokens, unless a seeded bug forgets it.
+fn drop_tokens(user: String, is_forgotten: bool) -> Event {
+    if is_forgotten { Event::None } else { Event::Tokens(TokenChange::Dropped { user }) }
 }
 
 fn without_event(reply: Reply) -> Executed {

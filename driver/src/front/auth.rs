@@ -3,7 +3,7 @@
 use super::answer;
 use crate::{Level, Node, Runtime};
 use detcd_core::{
-    ClientError, Line,
+    ClientError, Line, SeededBug,
     auth::{Principal, base64},
 };
 use detcd_proto::etcdserverpb::{
@@ -118,7 +118,9 @@ impl<R: Runtime> Node<R> {
             let request = InternalRaftRequest { authenticate, ..Default::default() };
             let mut response = answer!(self.propose_internal(request).await, Authenticate)?;
             // If auth has changed meanwhile, the password may no longer be valid: check it again.
-            if revision == self.latest().view.auth.revision() {
+            if revision == self.latest().view.auth.revision()
+                || self.config().bugs.has(SeededBug::LoginRacesPasswordChange)
+            {
                 let who = Principal { name, revision };
                 response.token = self.0.credentials.finish(response.token, &who, self.wall_secs())?;
                 return Ok(response);

@@ -3,7 +3,7 @@ use super::in_slices;
 use crate::{Level, Node, Runtime};
 use bytes::{Buf, Bytes};
 use detcd_core::{
-    ClientError, Line, Moment,
+    ClientError, Line, Moment, SeededBug,
     checkpoint::{Image, Planning},
 };
 use detcd_proto::etcdserverpb::SnapshotResponse;
@@ -30,7 +30,11 @@ pub struct SnapshotPieces<R: Runtime> {
 impl<R: Runtime> Node<R> {
     /// Needs no leader. Learners serve it too.
     pub async fn snapshot(&self) -> Result<SnapshotPieces<R>, ClientError> {
-        self.require_admin().await?;
+        if self.config().bugs.has(SeededBug::SnapshotForAnyUser) {
+            self.require_known().await?;
+        } else {
+            self.require_admin().await?;
+        }
         let begun = self.0.rt.now();
         let update = self.latest();
         let version = update.view.storage_version().unwrap_or_default().to_string();
