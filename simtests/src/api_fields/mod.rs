@@ -53,9 +53,15 @@ const OTHERS: &[&str] = &[
     "AuthRoleGrantPermissionRequest",
     "AuthRoleRevokePermissionRequest",
     "Permission",
+    // The intruder, in the default profile.
+    "AuthStatusRequest",
+    "AuthUserGetRequest",
+    "AuthUserListRequest",
+    "AuthRoleGetRequest",
+    "AuthRoleListRequest",
 ];
 
-const OPERATORS_CALL: &str = "no simulated client makes this call";
+const ONLY_REFUSED: &str = "only clients without the right make this call";
 const BY_SERVER: &str = "the server fills it in";
 
 /// Fields, or whole messages, that no simulated client sends, and the reason.
@@ -65,14 +71,9 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("MemberListRequest", "checkers read the member list from each member's state"),
     ("AlarmRequest", "members raise and clear alarms by themselves (profile `space`)"),
     ("DefragmentRequest", "there is no file to defragment"),
-    ("HashRequest", OPERATORS_CALL),
+    ("HashRequest", ONLY_REFUSED),
     ("SnapshotRequest", "profile `restore` writes its snapshots itself"),
-    ("DowngradeRequest", OPERATORS_CALL),
-    ("AuthStatusRequest", OPERATORS_CALL),
-    ("AuthUserGetRequest", "checkers read users and roles from each member's state"),
-    ("AuthUserListRequest", "checkers read users and roles from each member's state"),
-    ("AuthRoleGetRequest", "checkers read users and roles from each member's state"),
-    ("AuthRoleListRequest", "checkers read users and roles from each member's state"),
+    ("DowngradeRequest", ONLY_REFUSED),
     ("AuthUserAddRequest.options", "every simulated user has a password"),
     ("UserAddOptions", "every simulated user has a password"),
     ("AuthUserAddRequest.hashedPassword", BY_SERVER),

@@ -62,6 +62,9 @@ pub struct Plan {
     /// Users with restricted permissions. Authentication is enabled if there are any.
     #[serde(default)]
     pub users: u32,
+    /// If there are users, a client tries every kind of request without the right to it.
+    #[serde(default)]
+    pub has_intruder: bool,
     #[serde(rename = "manners")]
     pub client_settings: ClientSettings,
     pub watchers: Vec<WatchOptions>,
@@ -153,7 +156,8 @@ impl fmt::Display for Plan {
             writeln!(f, "poller    one")?;
         }
         if self.users > 0 {
-            writeln!(f, "users     {}", self.users)?;
+            let intruder = if self.has_intruder { ", and an intruder" } else { "" };
+            writeln!(f, "users     {}{intruder}", self.users)?;
         }
         for watcher in &self.watchers {
             writeln!(f, "watcher   {watcher}")?;

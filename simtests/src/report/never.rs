@@ -261,7 +261,18 @@ pub const SEEN: [&str; 142] = [
     "seen: vote refused",
 ];
 
+/// Counters of the checker of access, which the default profile must reach.
+pub const ACCESS: [&str; 7] = [
+    "judged: calls that users may make",
+    "judged: calls with a made-up token",
+    "judged: calls with an ended token",
+    "judged: calls without a token",
+    "judged: calls without the right",
+    "judged: logins",
+    "judged: refused changes of users and roles",
+];
+
 /// The counters that a thousand seeds should have reached and did not.
 pub fn never<N>(counts: &BTreeMap<String, N>) -> impl Iterator<Item = &'static str> {
-    FAULTS.into_iter().chain(SEEN).filter(|what| !counts.contains_key(*what))
+    FAULTS.into_iter().chain(SEEN).chain(ACCESS).filter(|what| !counts.contains_key(*what))
 }

@@ -3,9 +3,10 @@
 use crate::{
     run::harness::Harness,
     world::client::{
+        intruder::Intruder,
         lease_keeper::LeaseKeeper,
         lock_client::LockClient,
-        restricted_user::{Administrator, RestrictedUser},
+        restricted_user::{Administrator, RestrictedUser, Rules},
         status_poller::StatusPoller,
         watcher::Watcher,
     },
@@ -16,7 +17,7 @@ use crate::{
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 11] = [
+const ACTORS: [fn(&Harness); 12] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -28,6 +29,7 @@ const ACTORS: [fn(&Harness); 11] = [
     operator,
     collect_for_model,
     lease_keepers,
+    intruder,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
@@ -37,6 +39,7 @@ const STATUS_POLLER: u32 = 597;
 const OPERATOR: u32 = 598;
 const ADMINISTRATOR: u32 = 599;
 const FIRST_RESTRICTED_USER: u32 = 600;
+const INTRUDER: u32 = 650;
 /// Watchers have numbers of their own.
 pub const FIRST_WATCHER: usize = 100;
 
@@ -82,8 +85,16 @@ fn restricted_users(harness: &Harness) {
 fn administrator(harness: &Harness) {
     let users = user_names(harness);
     if !users.is_empty() {
-        let administrator = Administrator { client: harness.client(ADMINISTRATOR), users };
+        let rules = Rules::new(users, harness.plan.has_intruder);
+        let administrator = Administrator { client: harness.client(ADMINISTRATOR), rules };
         harness.cluster.handle().spawn(administrator.work(harness.clients_stop.reader()));
+    }
+}
+
+fn intruder(harness: &Harness) {
+    if harness.plan.has_intruder && harness.plan.users > 0 {
+        let intruder = Intruder::new(harness.client(INTRUDER), user_names(harness));
+        harness.cluster.handle().spawn(intruder.work(harness.clients_stop.reader()));
     }
 }
 

@@ -268,6 +268,15 @@ fn state_follows_from_log(run: &FinalChecks<'_>) -> Option<Finding> {
             Err(text) => return Some(("reference-model", model_origin::with_entry(run, &log, text))),
         }
     }
+    if run.plan.users > 0 {
+        match run.access.check(&run.cluster, run.model_comparison.first_model(&run.cluster), &log) {
+            Ok(judged) => run
+                .cluster
+                .handle()
+                .enter(|world| judged.into_iter().for_each(|(what, n)| world.count_many(what, n))),
+            Err(text) => return Some(("access", text)),
+        }
+    }
     let auto_compaction = run.plan.settings.auto_compaction;
     if auto_compaction == AutoCompaction::None {
         return None;

@@ -1,7 +1,7 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
     check::checkers::{
-        Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
+        Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
         ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes, watches::NoBrokenWatch,
     },
     check::pace::{CLIENT_LINK, Traffic},
@@ -29,6 +29,7 @@ pub struct Harness {
     pub lock_grants: LockGrants,
     pub statuses: Statuses,
     pub permissions: Permissions,
+    pub access: Access,
     pub queues: Queues,
     pub watch_histories: Vec<WatchHistory>,
     pub written_logs: WrittenLogs,
@@ -77,6 +78,7 @@ impl Harness {
             lock_grants: LockGrants::default(),
             statuses: Statuses::default(),
             permissions: Permissions::default(),
+            access: Access::default(),
             queues: Queues::default(),
             watch_histories,
             written_logs: initial_data.map(WrittenLogs::starting_from).unwrap_or_default(),
@@ -133,6 +135,7 @@ impl Harness {
         ClientObservers(Arc::new([
             Box::new(ClientProbes),
             Box::new(self.permissions.clone()),
+            Box::new(self.access.clone()),
             Box::new(self.revisions.clone()),
             Box::new(self.membership.clone()),
             Box::new(leases),

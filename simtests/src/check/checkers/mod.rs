@@ -1,6 +1,7 @@
 //! Checkers of the whole run: histories, watches, leases, locks and states. Invariants that hold at every event are in
 //! `invariants`. Checkers that judge answers observe the events of `world::client::events`; the others are called by the
 //! final checks.
+mod access;
 mod backlog;
 mod change_answers;
 mod compacted;
@@ -20,6 +21,7 @@ pub mod watches;
 mod work;
 mod written_logs;
 
+pub use access::Access;
 pub use compacted::all_removed;
 pub use converged::{acknowledged, converge, equal_state, is_settled};
 pub use leases::{Answered, Leases, await_expiry};

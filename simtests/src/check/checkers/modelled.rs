@@ -1,10 +1,11 @@
 //! Members share every bug of their core, so some runs also compare them with a
 //! [reference model](crate::check::reference) that applies the same entries: pairs, counts and hashes at current and
-//! old revisions, leases, and the files of checkpoints and snapshots.
+//! old revisions, leases, users, and the files of checkpoints and snapshots.
 //!
 //! States are collected during the run and compared after it, in the order of the log, so the first difference is the
 //! oldest one.
 mod first_entry;
+mod users;
 
 use crate::{
     check::quoted::Quoted,
@@ -120,7 +121,7 @@ impl ModelComparison {
     }
 
     /// The model before the first entry of the log, and the index that it has applied.
-    fn first_model(&self, cluster: &Cluster) -> (Model, u64) {
+    pub fn first_model(&self, cluster: &Cluster) -> (Model, u64) {
         let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
         match &self.start {
             Some(start) => (Backend::clone(start).into_model(ttl_min), start.index),
@@ -193,6 +194,7 @@ fn compare_view(model: &Model, view: &View) -> Compared {
         compare_pairs(model, view, at)?;
     }
     compare_leases(model, view)?;
+    users::compare_table(&model.auth, &view.auth)?;
     for at in [model.compacted - 1, model.revision + 1].into_iter().filter(|&at| at > 0) {
         let expected = if at > model.revision { ClientError::FutureRev } else { ClientError::Compacted };
         let told = match query::range(view, &request(at, &zero(), &zero())) {
@@ -345,6 +347,7 @@ fn compare_file(model: &Model, index: u64, file: Option<&Backend>) -> Compared {
         let what = format!("key {} at revision {}.{}", Quoted(key), revision.0, revision.1);
         return Err(Difference { what, model: told(ours), member: told(theirs) });
     }
+    users::compare(&model.auth, &file.auth)?;
     compare_stored_leases(model, &file.leases)
 }
 

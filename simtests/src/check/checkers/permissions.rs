@@ -26,8 +26,6 @@ pub struct Permissions(Shared<Inner>);
 #[derive(Default)]
 struct Inner {
     tables: BTreeMap<u64, Table>,
-    /// Until when authentication may have been disabled on some member, in simulated nanoseconds.
-    off_until: u64,
     checked: u64,
 }
 
@@ -35,7 +33,6 @@ struct Inner {
 struct Asked<'a> {
     user: &'a str,
     request: &'a Request,
-    arrived_ns: u64,
     before: &'a StateUpdate,
     after: &'a StateUpdate,
     outcome: &'a Outcome,
@@ -62,10 +59,12 @@ impl Permissions {
         let mut inner = self.0.lock();
         let (before, after) = (&asked.before.view.auth, &asked.after.view.auth);
         let needs = needs(asked.request)?;
-        let was_on = before.is_enabled() && after.is_enabled() && asked.arrived_ns > inner.off_until;
         let revisions = before.revision()..=after.revision();
         let tables: Vec<&Table> = inner.tables.range(revisions).map(|(_, table)| table).collect();
         let is_whole = tables.len() as u64 == after.revision() - before.revision() + 1;
+        // Disabling raises the revision and leaves users and roles as they are.
+        let may_have_paused = tables.windows(2).any(|pair| is_same(pair[0], pair[1]));
+        let was_on = before.is_enabled() && after.is_enabled() && !may_have_paused;
         if !was_on || !is_whole {
             return None;
         }
@@ -93,11 +92,11 @@ impl Permissions {
 }
 
 impl ClientObserver for Permissions {
-    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
+    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
         match event {
-            ClientEvent::Answering(&Answer { user, call, arrived_ns, outcome, state: after, .. }) => {
+            ClientEvent::Answering(&Answer { user, call, outcome, state: after, .. }) => {
                 let (Some((user, before)), Call::Request(request)) = (user, call) else { return None };
-                let asked = Asked { user, request, arrived_ns, before, after, outcome };
+                let asked = Asked { user: &user.name, request, before, after, outcome };
                 let wrong = self
                     .check_state(before)
                     .or_else(|| self.check_state(after))
@@ -107,8 +106,6 @@ impl ClientObserver for Permissions {
             ClientEvent::LoggedIn { user, is_right_password: false } => {
                 return Some(("auth", format!("{user} logged in with a wrong password")));
             }
-            ClientEvent::DisablingAuth => self.0.lock().off_until = u64::MAX,
-            ClientEvent::AuthEnabled => self.0.lock().off_until = cluster.handle().now(),
             _ => {}
         }
         None
@@ -152,9 +149,11 @@ impl Need {
     }
 }
 
-/// `None` for requests that these users do not make.
+/// `None` for requests that only [`Access`](super::Access) judges.
 fn needs(request: &Request) -> Option<Vec<Need>> {
     Some(match request {
+        Request::Put(put) if put.prev_kv || put.lease != 0 => return None,
+        Request::Delete(delete) if delete.prev_kv => return None,
         Request::Range(range) => vec![Need::of(&range.key, &range.range_end, false)],
         Request::Put(put) => vec![Need::of(&put.key, &[], true)],
         Request::Delete(delete) => vec![Need::of(&delete.key, &delete.range_end, true)],
@@ -216,7 +215,7 @@ mod tests {
         let (permissions, before, after) = (Permissions::default(), update(before), update(after));
         assert_eq!(permissions.check_state(&before).or_else(|| permissions.check_state(&after)), None);
         let user = "ann";
-        permissions.check(&Asked { user, request, arrived_ns: 1, before: &before, after: &after, outcome })
+        permissions.check(&Asked { user, request, before: &before, after: &after, outcome })
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 /// The longest lease, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// The entry depends on permissions, which the model does not know.
+/// The entry holds a password instead of its hash, as before etcd 3.5. The model cannot hash it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unmodelled;
 
@@ -48,9 +48,17 @@ impl Model {
         let Ok(request) = InternalRaftRequest::decode(data) else { return Ok(()) };
         let is_corrupt = self.has_alarm(AlarmType::Corrupt);
         let is_full = self.has_alarm(AlarmType::Nospace);
-        self.has_auth |= request.auth_enable.is_some();
-        if self.has_auth {
-            return Err(Unmodelled);
+        let (user, revision) =
+            request.header.as_ref().map_or(("", 0), |it| (&it.username[..], it.auth_revision));
+        self.auth.apply(entry.index, user, &request)?;
+        // Only the member that a client calls checks the right to compact, to grant a lease or to change an alarm.
+        let rights = self.rights(user, revision);
+        let is_allowed = request.put.as_ref().is_none_or(|put| rights.may_put(put))
+            && request.txn.as_ref().is_none_or(|txn| rights.may_run(txn))
+            && request.delete_range.as_ref().is_none_or(|delete| rights.may_delete(delete))
+            && request.lease_revoke.as_ref().is_none_or(|revoke| rights.may_change_lease(revoke.id));
+        if !is_allowed {
+            return Ok(());
         }
         if let Some(alarm) = request.alarm {
             self.alarm(&alarm);

@@ -1,6 +1,6 @@
 //! Reads etcd's backend file: a tree of pages in bbolt's format.
-use super::{Lease, Model, Revision, Row};
-use detcd_proto::{Message as _, etcdserverpb::AlarmMember, leasepb, mvccpb::KeyValue};
+use super::{Auth, Lease, Model, Revision, Row};
+use detcd_proto::{Message as _, authpb, etcdserverpb::AlarmMember, leasepb, mvccpb::KeyValue};
 use std::collections::BTreeMap;
 
 /// Sizes in bytes of the parts of a page.
@@ -23,8 +23,8 @@ pub struct Backend {
     pub compacted: Option<i64>,
     pub rows: Vec<(Revision, Row)>,
     pub leases: BTreeMap<i64, Lease>,
+    pub auth: Auth,
     alarms: Vec<AlarmMember>,
-    has_auth: bool,
 }
 
 impl Backend {
@@ -54,7 +54,7 @@ impl Backend {
                 _ => {}
             }
         }
-        backend.has_auth = rows("auth").contains(&(b"authEnabled".to_vec(), vec![1]));
+        backend.auth = auth(&rows("auth"), &rows("authUsers"), &rows("authRoles"))?;
         Some(backend)
     }
 
@@ -70,9 +70,18 @@ impl Backend {
         model.leases = self.leases;
         model.leases.values_mut().for_each(|lease| lease.ttl = lease.ttl.max(ttl_min));
         model.alarms = self.alarms.iter().map(|alarm| (alarm.member_id, alarm.alarm)).collect();
-        model.has_auth = self.has_auth;
+        model.auth = self.auth;
         model
     }
+}
+
+fn auth(settings: &Rows, users: &Rows, roles: &Rows) -> Option<Auth> {
+    let setting = |name: &[u8]| settings.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..]);
+    let revision =
+        setting(b"authRevision").map_or(Some(1), |value| value.try_into().ok().map(u64::from_be_bytes))?;
+    let users: Option<Vec<_>> = users.iter().map(|(_, user)| authpb::User::decode(&user[..]).ok()).collect();
+    let roles: Option<Vec<_>> = roles.iter().map(|(_, role)| authpb::Role::decode(&role[..]).ok()).collect();
+    Some(Auth::stored(matches!(setting(b"authEnabled"), Some([1])), revision, users?, roles?))
 }
 
 /// Two numbers with `_` between them, and `t` after them for a tombstone.

@@ -1,16 +1,22 @@
-//! A reference model of etcd's keyspace and leases. All members run the same core, so a bug of the core is the same on
+//! A reference model of etcd's keyspace, leases and users. All members run the same core, so a bug of the core is the same on
 //! every member, and comparing them does not find it.
 //!
 //! The model is written from etcd's rules and shares no code with the core: it decodes log entries, hashes and bbolt
-//! files itself, keeps everything in plain maps and removes nothing. `apply` has the requests, `hash` has HashKV, and
-//! [`backend`] reads files. It does not know permissions.
+//! files itself, keeps everything in plain maps and removes nothing. `apply` has the requests, `users` and `rights` have
+//! authentication, `hash` has HashKV, and [`backend`] reads files.
 mod apply;
 pub mod backend;
 mod hash;
+mod rights;
 #[cfg(test)]
 mod tests;
+mod users;
+#[cfg(test)]
+mod users_tests;
 
 pub use apply::{Refusal, Unmodelled};
+pub use rights::Rights;
+pub use users::{Auth, User, from_base64};
 
 use bytes::Bytes;
 use detcd_proto::mvccpb::KeyValue;
@@ -42,13 +48,13 @@ pub struct Model {
     /// The bounds of all compactions, each with the one before.
     pub compactions: BTreeMap<i64, i64>,
     pub leases: BTreeMap<i64, Lease>,
+    pub auth: Auth,
     /// Every change ever made.
     rows: BTreeMap<Revision, Row>,
     /// The revisions of each key, ascending.
     versions: BTreeMap<Bytes, Vec<Revision>>,
     /// Member and type of each active alarm.
     alarms: BTreeSet<(u64, i32)>,
-    has_auth: bool,
     /// The shortest lease, in seconds.
     ttl_min: i64,
 }
@@ -64,7 +70,7 @@ impl Model {
             rows: BTreeMap::new(),
             versions: BTreeMap::new(),
             alarms: BTreeSet::new(),
-            has_auth: false,
+            auth: Auth::default(),
             ttl_min,
         }
     }

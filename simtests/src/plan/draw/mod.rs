@@ -4,6 +4,7 @@ mod branch;
 mod burst;
 mod faults;
 mod in_flight;
+mod intruder;
 mod kinds;
 mod limits;
 mod permanent;
@@ -52,7 +53,7 @@ impl Profile {
         for watcher in &mut plan.watchers {
             watcher.vary(rng, plan.keys);
         }
-        // The model does not know permissions.
+        // Only the default profile gives the model to plans with users, in `intruder`: the others keep their plans.
         plan.has_model = plan.users == 0 && Rng::split(seed, Concern::Plan, 41).permille(MODEL_PERMILLE);
         if self != Profile::Quick {
             two_steps::add(&mut plan);

@@ -43,6 +43,7 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         services: false,
         polls_status: false,
         users: 0,
+        has_intruder: false,
         faults: Vec::new(),
         triggered_faults: Vec::new(),
         permanent: PermanentFailures::default(),

@@ -1,5 +1,6 @@
 //! Events that clients report. A client checks nothing itself: checkers observe these events, as invariants observe
 //! those of the world.
+use super::auth_call::{AuthCall, AuthResult, Command, User};
 use crate::world::{
     cluster::Cluster,
     membership_log::{Acknowledged, Change},
@@ -41,10 +42,10 @@ pub enum ClientEvent<'a> {
     LeaderNamed(&'a Granted),
     /// A member has accepted a login.
     LoggedIn { user: &'a str, is_right_password: bool },
-    /// The administrator is about to disable authentication.
-    DisablingAuth,
-    /// The administrator has enabled authentication again.
-    AuthEnabled,
+    /// A change of users or roles has reached a member that has applied so many entries.
+    ChangeArrived { command: &'a Command, applied: u64 },
+    /// A member is about to send its answer to a login, a change of users or roles, or a probe.
+    AuthAnswering(&'a AuthAnswer<'a>),
     /// A watcher has taken a reply from a member's stream with `watches` watches. `waiting` more replies are in it.
     StreamRead { watcher: usize, watches: usize, waiting: usize },
     /// A reply has arrived for a watch.
@@ -77,8 +78,20 @@ pub struct Answer<'a> {
     pub state: &'a StateUpdate,
     /// The call was a write that succeeded, and the member has led since it arrived.
     pub led_write: bool,
-    /// The caller's name and the member's state when the call arrived, unless the caller is root.
-    pub user: Option<(&'a str, &'a StateUpdate)>,
+    /// The caller and the member's state when the call arrived, unless the caller is root.
+    pub user: Option<(&'a User, &'a StateUpdate)>,
+}
+
+/// A member's answer to a call that the history does not record.
+pub struct AuthAnswer<'a> {
+    pub member: Slot,
+    /// The caller, unless it is root.
+    pub user: Option<&'a User>,
+    pub call: &'a AuthCall,
+    pub arrived_ns: u64,
+    /// The member's applied index at the arrival and at the answer.
+    pub applied: (u64, u64),
+    pub result: &'a AuthResult,
 }
 
 /// The name of a broken rule, and how it was broken.

@@ -1,9 +1,12 @@
 //! Clients of members. They time out, and go to another member after a failure. Every request and response is recorded.
 mod api;
+pub mod auth_call;
 pub mod events;
 mod history;
+pub mod intruder;
 pub mod lease_keeper;
 pub mod lock_client;
+pub mod probe;
 pub mod restricted_user;
 pub mod status_poller;
 mod texts;
@@ -12,13 +15,16 @@ pub mod watcher;
 pub use history::HistoryRecorder;
 pub(crate) use texts::{Short, ShortOutcome};
 
-use self::events::{Answer, Call, ClientEvent, ClientObservers};
+use self::{
+    auth_call::User,
+    events::{Answer, Call, ClientEvent, ClientObservers},
+};
 use super::{
     cluster::Cluster,
     workload::{Step, Workload},
 };
 use crate::plan::clients::ClientSettings;
-use detcd_driver::{Caller, Node};
+use detcd_driver::Node;
 use detcd_jepsen_like::history::{Outcome, PutRequest, Request};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{Concern, Event, Rng, Sender, Sim, Slot, World, WorldEvent, oneshot};
@@ -43,15 +49,8 @@ pub struct Client {
     pub client_settings: ClientSettings,
     pub rng: Rng,
     pub member: Slot,
-    /// The user it has logged in as, if not root.
+    /// The client's credentials, if it is not root.
     pub user: Option<User>,
-}
-
-/// A logged-in user.
-#[derive(Clone)]
-pub struct User {
-    pub name: String,
-    pub caller: Caller,
 }
 
 impl Client {
@@ -329,7 +328,7 @@ async fn serve(
     let (arrived_ns, led) = (cluster.handle().now(), leading(&node));
     let before = user.is_some().then(|| node.latest());
     let node = match &user {
-        Some(user) => node.asked_by(user.caller.clone()),
+        Some(user) => node.asked_by(user.caller()),
         None => node,
     };
     let (outcome, write) = match call {
@@ -339,7 +338,7 @@ async fn serve(
     let (state, is_ok) = (node.latest(), matches!(outcome, Outcome::Ok(_)));
     let led_write = write && is_ok && led.is_some() && led == leading(&node);
     drop(node);
-    let user = user.as_ref().map(|user| user.name.as_str()).zip(before.as_deref());
+    let user = user.as_ref().zip(before.as_deref());
     let answer = Answer { member, life, call, arrived_ns, outcome: &outcome, state: &state, led_write, user };
     observers.report(ClientEvent::Answering(&answer), cluster);
     if is_ok {

@@ -1,28 +1,21 @@
 //! Users with restricted permissions, and an administrator who changes users, roles and permissions meanwhile.
-use super::{Client, Ended, User, events::ClientEvent};
+use super::{
+    Client, Ended,
+    auth_call::{AuthCall, Command, TURNS, User, password},
+    events::ClientEvent,
+};
 use detcd_core::{ClientError, auth::ROOT};
-use detcd_driver::{Caller, Node};
 use detcd_jepsen_like::history::{
     Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, Request, TxnRequest,
 };
-use detcd_proto::{
-    authpb::{Permission, permission::Type},
-    etcdserverpb as pb,
-};
-use detcd_runtime_sim::{Rng, Sim};
+use detcd_proto::authpb::{Permission, permission::Type};
+use detcd_runtime_sim::Rng;
 
 /// The keys that users ask for, and that permissions cover.
 pub const KEYS: [&str; 6] = ["auth/0", "auth/1", "auth/2", "auth/3", "auth/4", "auth/5"];
 
 /// The number of roles.
 const ROLES: u64 = 3;
-
-/// The password of a user, which changes between `TURNS` values.
-fn password(user: &str, turn: u64) -> String {
-    format!("{user}-{turn}")
-}
-
-const TURNS: u64 = 2;
 
 /// Logs in, sends requests, and logs in again when its token is invalid.
 pub struct RestrictedUser {
@@ -57,18 +50,15 @@ impl RestrictedUser {
     async fn log_in(&mut self) {
         // One login in three uses a wrong password.
         let turn = self.client.rng.below(TURNS + 1);
-        let request =
-            pb::AuthenticateRequest { name: self.name.clone(), password: password(&self.name, turn) };
-        let call = async move |node: Node<Sim>| node.asked_by(Caller::default()).authenticate(request).await;
-        let Some(Ok(response)) = self.client.ask(call).await else { return };
+        let login = AuthCall::Login { name: self.name.clone(), password: password(&self.name, turn) };
+        let Some(Ok(token)) = self.client.ask_auth(login).await else { return };
         let is_right_password = turn < TURNS;
         self.client.report(ClientEvent::LoggedIn { user: &self.name, is_right_password });
         if !is_right_password {
             return;
         }
         self.client.count("client: logged in");
-        let caller = Caller::with_token(&response.token);
-        self.client.user = Some(User { name: self.name.clone(), caller });
+        self.client.user = Some(User { name: self.name.clone(), token });
     }
 
     fn request(&mut self) -> Request {
@@ -99,7 +89,7 @@ impl RestrictedUser {
 /// Creates users and roles, enables authentication, and keeps changing permissions.
 pub struct Administrator {
     pub client: Client,
-    pub users: Vec<String>,
+    pub rules: Rules,
 }
 
 impl Administrator {
@@ -107,28 +97,24 @@ impl Administrator {
         let mut first =
             vec![Command::AddUser(ROOT.to_string()), Command::GrantRole(ROOT.to_string(), ROOT.to_string())];
         first.extend((0..ROLES).map(|role| Command::AddRole(format!("r{role}"))));
-        first.extend(self.users.iter().cloned().map(Command::AddUser));
-        for (place, user) in self.users.iter().enumerate() {
+        first.extend(self.rules.users.iter().cloned().map(Command::AddUser));
+        for (place, user) in self.rules.users.iter().enumerate() {
             first.push(Command::GrantRole(user.clone(), format!("r{}", place as u64 % ROLES)));
         }
         for role in 0..ROLES {
-            first.push(Command::Grant(format!("r{role}"), self.permission()));
+            first.push(self.rules.grant(format!("r{role}"), &mut self.client.rng));
         }
         first.push(Command::Enable);
         for command in first {
             while !stopped() && !self.run(command.clone()).await {}
         }
         while !stopped() {
-            let command = self.command();
+            let command = self.rules.command(&mut self.client.rng);
             let switches_off = matches!(command, Command::Disable);
-            if switches_off {
-                self.client.report(ClientEvent::DisablingAuth);
-            }
             self.run(command).await;
             while switches_off && !stopped() {
                 self.client.pause(50_000_000).await;
                 if self.run(Command::Enable).await {
-                    self.client.report(ClientEvent::AuthEnabled);
                     break;
                 }
             }
@@ -140,7 +126,7 @@ impl Administrator {
     async fn run(&mut self, command: Command) -> bool {
         self.client.switch_member();
         self.client.note(format_args!("> m{} {command:?}", self.client.member + 1));
-        let result = self.client.ask(async move |node: Node<Sim>| carry_out(&node, command).await).await;
+        let result = self.client.ask_auth(AuthCall::Change(command)).await.map(|result| result.map(drop));
         self.client.note(format_args!("< {result:?}"));
         let is_done = matches!(
             result,
@@ -153,28 +139,43 @@ impl Administrator {
         }
         is_done
     }
+}
 
-    fn permission(&mut self) -> Permission {
-        let rng = &mut self.client.rng;
-        let perm_type = (*rng.pick(&[Type::Read, Type::Write, Type::Readwrite])).into();
-        let (one, two) = (*rng.pick(&KEYS), *rng.pick(&KEYS));
-        let range_end = match rng.below(3) {
-            _ if one >= two => "",
-            0 => "",
-            _ => two,
-        };
-        Permission { perm_type, key: one.into(), range_end: range_end.into() }
+/// Draws changes of users, roles and permissions.
+pub struct Rules {
+    users: Vec<String>,
+    /// Intervals may have no end, and most revocations and some grants name an interval that was granted before.
+    is_varied: bool,
+    granted: Vec<(String, Permission)>,
+}
+
+impl Rules {
+    pub fn new(users: Vec<String>, is_varied: bool) -> Rules {
+        Rules { users, is_varied, granted: Vec::new() }
     }
 
-    fn command(&mut self) -> Command {
-        let role = format!("r{}", self.client.rng.below(ROLES));
-        let user = self.client.rng.pick(&self.users).clone();
-        match self.client.rng.weighted(&[6, 5, 3, 3, 3, 2, 2, 1, 1, 1]) {
-            0 => Command::Grant(role, self.permission()),
-            1 => Command::Revoke(role, self.permission()),
+    pub(super) fn user(&self, rng: &mut Rng) -> String {
+        rng.pick(&self.users).clone()
+    }
+
+    pub(super) fn role(rng: &mut Rng) -> String {
+        format!("r{}", rng.below(ROLES))
+    }
+
+    pub(super) fn command(&mut self, rng: &mut Rng) -> Command {
+        let (role, user) = (Rules::role(rng), self.user(rng));
+        match rng.weighted(&[6, 5, 3, 3, 3, 2, 2, 1, 1, 1]) {
+            0 => match self.earlier(rng, 300) {
+                Some((role, held)) => Command::Grant(role, Permission { perm_type: access(rng), ..held }),
+                None => self.grant(role, rng),
+            },
+            1 => {
+                let (role, held) = self.earlier(rng, 700).unwrap_or_else(|| (role, self.permission(rng)));
+                Command::Revoke(role, held)
+            }
             2 => Command::GrantRole(user, role),
             3 => Command::RevokeRole(user, role),
-            4 => Command::Password(user.clone(), password(&user, self.client.rng.below(TURNS))),
+            4 => Command::Password(user.clone(), password(&user, rng.below(TURNS))),
             5 => Command::DeleteUser(user),
             6 => Command::AddUser(user),
             7 => Command::DeleteRole(role),
@@ -182,51 +183,32 @@ impl Administrator {
             _ => Command::Disable,
         }
     }
-}
 
-#[derive(Clone, Debug)]
-enum Command {
-    AddUser(String),
-    DeleteUser(String),
-    Password(String, String),
-    AddRole(String),
-    DeleteRole(String),
-    GrantRole(String, String),
-    RevokeRole(String, String),
-    Grant(String, Permission),
-    Revoke(String, Permission),
-    Enable,
-    Disable,
-}
-
-async fn carry_out(node: &Node<Sim>, command: Command) -> Result<(), ClientError> {
-    match command {
-        Command::AddUser(name) => {
-            let password = password(&name, 0);
-            node.user_add(pb::AuthUserAddRequest { name, password, ..Default::default() }).await.map(|_| ())
-        }
-        Command::DeleteUser(name) => node.user_delete(pb::AuthUserDeleteRequest { name }).await.map(|_| ()),
-        Command::Password(name, password) => {
-            let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-            node.user_change_password(change).await.map(|_| ())
-        }
-        Command::AddRole(name) => node.role_add(pb::AuthRoleAddRequest { name }).await.map(|_| ()),
-        Command::DeleteRole(role) => node.role_delete(pb::AuthRoleDeleteRequest { role }).await.map(|_| ()),
-        Command::GrantRole(user, role) => {
-            node.user_grant_role(pb::AuthUserGrantRoleRequest { user, role }).await.map(|_| ())
-        }
-        Command::RevokeRole(name, role) => {
-            node.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await.map(|_| ())
-        }
-        Command::Grant(name, perm) => {
-            let grant = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
-            node.role_grant_permission(grant).await.map(|_| ())
-        }
-        Command::Revoke(role, Permission { key, range_end, .. }) => {
-            let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-            node.role_revoke_permission(revoke).await.map(|_| ())
-        }
-        Command::Enable => node.auth_enable(pb::AuthEnableRequest {}).await.map(|_| ()),
-        Command::Disable => node.auth_disable(pb::AuthDisableRequest {}).await.map(|_| ()),
+    /// A permission that was granted before, in so many thousandths of the calls.
+    fn earlier(&self, rng: &mut Rng, permille: u64) -> Option<(String, Permission)> {
+        (self.is_varied && !self.granted.is_empty() && rng.permille(permille))
+            .then(|| rng.pick(&self.granted).clone())
     }
+
+    fn grant(&mut self, role: String, rng: &mut Rng) -> Command {
+        let permission = self.permission(rng);
+        self.granted.push((role.clone(), permission.clone()));
+        Command::Grant(role, permission)
+    }
+
+    fn permission(&self, rng: &mut Rng) -> Permission {
+        let perm_type = access(rng);
+        let (one, two) = (*rng.pick(&KEYS), *rng.pick(&KEYS));
+        let range_end = match rng.below(3) {
+            0 => "",
+            _ if one < two => two,
+            1 if self.is_varied => "\0",
+            _ => "",
+        };
+        Permission { perm_type, key: one.into(), range_end: range_end.into() }
+    }
+}
+
+fn access(rng: &mut Rng) -> i32 {
+    (*rng.pick(&[Type::Read, Type::Write, Type::Readwrite])).into()
 }

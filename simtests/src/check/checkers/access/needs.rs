@@ -1,0 +1,94 @@
+//! The right that each kind of call needs, by etcd's rules.
+use super::Asked;
+use crate::{
+    check::reference::Model,
+    world::client::{auth_call::AuthCall, events::Call, probe::Probe},
+};
+use bytes::Bytes;
+use detcd_jepsen_like::history::{Request, TxnRequest, messages};
+use detcd_proto::etcdserverpb as pb;
+
+pub enum Need {
+    /// Not even a token, but one that is given must be valid.
+    Nothing,
+    Login,
+    Root,
+    /// Being this user.
+    User(String),
+    Role(String),
+    Read(Bytes, Bytes),
+    /// The rights of this transaction.
+    Keys(pb::TxnRequest),
+    ChangeLease(i64),
+    ReadLease(i64),
+    ReadAllLeases,
+}
+
+impl Need {
+    pub fn is_met(&self, model: &Model, user: &str) -> bool {
+        let rights = model.rights(user, model.auth.revision);
+        model.auth.is_root(user)
+            || match self {
+                Need::Nothing | Need::Login => true,
+                Need::Root => false,
+                Need::User(name) => name == user,
+                Need::Role(role) => model.auth.holds(user, role),
+                Need::Read(key, end) => rights.may_read(key, end),
+                Need::Keys(txn) => rights.may_run(txn),
+                Need::ChangeLease(lease) => rights.may_change_lease(*lease),
+                Need::ReadLease(lease) => rights.may_read_lease(*lease),
+                Need::ReadAllLeases => model.leases.keys().all(|lease| rights.may_read_lease(*lease)),
+            }
+    }
+
+    /// The leader names the keys of a lease, and may know more of them than the member that answers.
+    pub fn may_be_denied_elsewhere(&self) -> bool {
+        matches!(self, Need::ReadLease(_))
+    }
+}
+
+impl Asked {
+    pub fn need(&self) -> Need {
+        match self {
+            Asked::Recorded(Call::Request(request)) => match &**request {
+                Request::Compact { .. } => Need::Root,
+                Request::LeaseGrant { .. } => Need::Login,
+                Request::LeaseRevoke { id } => Need::ChangeLease(*id),
+                Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_) => {
+                    let success = vec![Request::clone(request)];
+                    Need::Keys(messages::txn(&TxnRequest {
+                        compares: Vec::new(),
+                        success,
+                        failure: Vec::new(),
+                    }))
+                }
+            },
+            Asked::Recorded(Call::KeepAlive(lease)) => Need::ChangeLease(*lease),
+            Asked::Other(AuthCall::Change(_)) => Need::Root,
+            Asked::Other(AuthCall::Login { .. }) => Need::Nothing,
+            Asked::Other(AuthCall::Probe(probe)) => match probe {
+                Probe::AuthStatus => Need::Nothing,
+                Probe::Status | Probe::Alarms | Probe::MemberList | Probe::TimeToLive { keys: false, .. } => {
+                    Need::Login
+                }
+                Probe::TimeToLive { lease, keys: true } => Need::ReadLease(*lease),
+                Probe::Leases => Need::ReadAllLeases,
+                Probe::Watch { key, range_end } => Need::Read(key.clone(), range_end.clone()),
+                Probe::UserGet(name) => Need::User(name.clone()),
+                Probe::RoleGet(role) => Need::Role(role.clone()),
+                Probe::Admin(_) => Need::Root,
+            },
+        }
+    }
+
+    /// Whether the call is decided behind every change that was acknowledged before it arrived. A write of keys is, since
+    /// it fails if users or roles change between the check of its token and its place in the log.
+    pub fn is_ordered(&self) -> bool {
+        let Asked::Recorded(Call::Request(request)) = self else { return false };
+        match &**request {
+            Request::Range(range) => !range.serializable,
+            Request::Put(_) | Request::Delete(_) | Request::Txn(_) => request.can_write(),
+            Request::Compact { .. } | Request::LeaseGrant { .. } | Request::LeaseRevoke { .. } => false,
+        }
+    }
+}
