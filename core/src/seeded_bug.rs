@@ -241,6 +241,16 @@ bugs! {
         "users keep a deleted role on all members";
     RevokedRangeStays = "revoked_range_stays", "own", "":
         "a role keeps a revoked permission for an interval on all members";
+    LengthTakenForTear = "length_taken_for_tear", "own", "":
+        "a record whose damaged length leads beyond the file is cut off as torn, with all behind it";
+    LastWriteTakenForTorn = "last_write_taken_for_torn", "own", "":
+        "damage in the last write of the log is cut off as torn, although no sector is missing";
+    RecordTypeTrusted = "record_type_trusted", "own", "":
+        "a record with a damaged type is read as one of that type";
+    MovedValuesUnverified = "moved_values_unverified", "own", "":
+        "a value that has moved to a mapped checkpoint is served although its page has changed";
+    LoadedValuesUnverified = "loaded_values_unverified", "own", "":
+        "a mapped checkpoint is verified at the start only, and its pages change later";
 }
 
 /// The seeded bug that a member runs with, if any.

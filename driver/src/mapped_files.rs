@@ -108,7 +108,7 @@ impl<F> Mapped<F> {
 fn blocks_in_use(addresses: &Range<usize>, keyspace: &Keyspace) -> BTreeSet<usize> {
     let mut blocks = BTreeSet::new();
     for (_, record) in keyspace.surviving(0).filter(|(_, record)| record.has_large_value()) {
-        let value = record.value();
+        let value = record.unverified_value();
         let start = value.as_ptr().addr();
         if addresses.contains(&start) {
             let offset = start - addresses.start;

@@ -202,3 +202,47 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     };
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
 }
+
+/// A store whose only value has moved to a file in which a bit of it is flipped.
+fn store_with_changed_value() -> Store {
+    let mut world = World::new(SeededBugs::NONE);
+    world.run(Op::Put { key: 1, len: 3_000 });
+    let (file, large_values) = world.file(world.store.keyspace().clone());
+    let mut changed = file.to_vec();
+    changed[large_values[0].offset as usize + 2_999] ^= 1;
+    world.store.relocate(changed.into(), large_values);
+    assert!(world.store.relocate_step(1, 0));
+    world.store
+}
+
+#[test]
+#[should_panic(expected = "the disk has changed a value")]
+fn a_changed_value_is_not_served() {
+    store_with_changed_value().keyspace().get(b"k\x01", 0).expect("put above").to_kv();
+}
+
+#[test]
+#[should_panic(expected = "the disk has changed a value")]
+fn a_changed_value_gets_into_no_image() {
+    World::new(SeededBugs::NONE).file(store_with_changed_value().keyspace().clone());
+}
+
+#[test]
+#[should_panic(expected = "the disk has changed a value")]
+fn a_value_that_changes_after_the_start_is_not_served() {
+    let mut world = World::new(SeededBugs::NONE);
+    world.run(Op::Put { key: 1, len: 3_000 });
+    let (file, large_values) = world.file(world.store.keyspace().clone());
+    let mut changed = file.to_vec();
+    changed[large_values[0].offset as usize] ^= 1;
+    let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(changed.into());
+    let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
+    loaded.view.keyspace.get(b"k\x01", 0).expect("put above").value();
+}
+
+#[test]
+fn a_changed_value_can_be_overwritten() {
+    let mut store = store_with_changed_value();
+    store.begin().put(b"k\x01", b"new", 0);
+    assert_eq!(store.keyspace().get(b"k\x01", 0).map(Record::value), Some(&b"new"[..]));
+}

@@ -29,8 +29,8 @@ impl<'a, I: Iterator<Item = &'a Record>> Iterator for Ahead<'a, I> {
             for record in self.batch.iter().flatten() {
                 black_box(record.key().first());
                 // A longer value is shared and not read, and touching it could wait for the disk.
-                if self.with_values && record.value().len() < SHARED_BYTES {
-                    black_box(record.value().last());
+                if self.with_values && record.unverified_value().len() < SHARED_BYTES {
+                    black_box(record.unverified_value().last());
                 }
             }
             self.used = 0;

@@ -2,7 +2,7 @@
 use super::{Pieces, ahead::ahead, range};
 use crate::{
     ClientError, View,
-    store::{EncodedKv, Record},
+    store::{EncodedKv, Record, field_len},
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ impl EncodedRange {
                 open.extend_from_slice(value);
             } else {
                 chunks.push(core::mem::take(open).into());
-                chunks.push(record.to_kv().value);
+                chunks.push(record.shared_verified_value());
             }
         });
         // A long key can fill several chunks.
@@ -107,7 +107,8 @@ impl RangeAnswer for EncodedRange {
         let mut answer = EncodedRange::default();
         if let Some(first) = found.records.first() {
             // Most pairs of a range have similar lengths.
-            let expected = EncodedKv::new(first, request.keys_only).field_len() * (found.records.len() + 1);
+            let value = if request.keys_only { 0 } else { field_len(first.unverified_value().len()) };
+            let expected = (EncodedKv::new(first, true).field_len() + value) * (found.records.len() + 1);
             answer.open.reserve(expected.min(CHUNK_BYTES + SPARE_BYTES));
         }
         for record in ahead(found.records.into_iter(), !request.keys_only) {

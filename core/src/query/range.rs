@@ -118,6 +118,12 @@ impl Order {
         if self.is_natural() {
             return;
         }
+        if self.target == SortTarget::Value {
+            // Each value is verified once, and not in every comparison.
+            for record in records.iter() {
+                record.value();
+            }
+        }
         records.sort_by(|a, b| {
             let ordering = self.compare(a, b);
             if self.descending { ordering.reverse() } else { ordering }
@@ -130,7 +136,7 @@ impl Order {
             SortTarget::Version => a.version().cmp(&b.version()),
             SortTarget::Create => a.create_revision().cmp(&b.create_revision()),
             SortTarget::Mod => a.mod_revision().cmp(&b.mod_revision()),
-            SortTarget::Value => a.value().cmp(b.value()),
+            SortTarget::Value => a.unverified_value().cmp(b.unverified_value()),
         }
     }
 }

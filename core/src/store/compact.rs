@@ -115,7 +115,7 @@ impl Store {
 impl Record {
     /// The part of a compaction's budget that this record takes.
     pub fn visits(&self) -> usize {
-        1 + self.value().len() / BYTES_PER_VISIT
+        1 + self.unverified_value().len() / BYTES_PER_VISIT
     }
 }
 

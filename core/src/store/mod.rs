@@ -23,7 +23,7 @@ pub use compactions::KeyspaceHash;
 pub use encode::{EncodedKv, field_len};
 pub use hash::Hashing;
 pub use keyspace::Keyspace;
-pub use record::Record;
+pub use record::{CHANGED_VALUE, Record};
 pub use relocate::StoredValue;
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
 pub use write::{Store, Write};

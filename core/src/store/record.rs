@@ -1,6 +1,6 @@
 //! One change of one key. Small values are in the same allocation as the key; large ones are shared.
 use super::tree::{Key, Probe};
-use crate::varint;
+use crate::{crc32c, varint};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::{Buf, Bytes};
 use core::{cmp::Ordering, fmt, hint::black_box};
@@ -37,6 +37,20 @@ const _: () = assert!(size_of::<Record>() == 2 * size_of::<usize>());
 struct Split {
     head: Arc<[u8]>,
     value: Bytes,
+    /// The checksum of a value in a mapped file. The system drops pages and reads them again, and the disk may return
+    /// other bytes then.
+    sum: Option<u32>,
+}
+
+/// The beginning of the panic message with which a member ends if a mapped value has changed.
+pub const CHANGED_VALUE: &str = "the disk has changed a value in a mapped checkpoint";
+
+impl Split {
+    /// Panics if the value has changed: neither an answer nor a later state may be made from it.
+    fn verified(&self) -> &Bytes {
+        assert!(self.sum.is_none_or(|sum| sum == crc32c::of(&self.value)), "{CHANGED_VALUE}");
+        &self.value
+    }
 }
 
 /// Values of this many bytes are shared instead of copied. Below, the second allocation costs more than it saves.
@@ -59,16 +73,23 @@ impl Record {
     /// Shares a large value and copies a small one. `scratch` is reused between calls.
     pub(super) fn new(meta: Meta, key: &[u8], value: &Bytes, scratch: &mut Vec<u8>) -> Record {
         if value.len() >= LARGE {
-            Record::with_large(meta, key, value.clone(), scratch)
+            Record::with_large(meta, key, value.clone(), None, scratch)
         } else {
             Record::with_small(meta, key, value, scratch)
         }
     }
 
-    pub(super) fn with_large(meta: Meta, key: &[u8], value: Bytes, scratch: &mut Vec<u8>) -> Record {
+    /// `sum`: the checksum of a value that is a part of a mapped file.
+    pub(super) fn with_large(
+        meta: Meta,
+        key: &[u8],
+        value: Bytes,
+        sum: Option<u32>,
+        scratch: &mut Vec<u8>,
+    ) -> Record {
         debug_assert!(value.len() >= LARGE, "equal records have the same form");
         write_head(meta, key, scratch);
-        Record(Body::Split(Arc::new(Split { head: Arc::from(&scratch[..]), value })))
+        Record(Body::Split(Arc::new(Split { head: Arc::from(&scratch[..]), value, sum })))
     }
 
     /// Copies the value twice: safe Rust can only fill an `Arc<[u8]>` in place byte by byte, which is no faster, and
@@ -80,10 +101,21 @@ impl Record {
         Record(Body::Whole(Arc::from(&scratch[..])))
     }
 
-    /// The same record with its large value in another buffer; `None` if the value is small.
-    pub(super) fn moved_to(&self, value: Bytes) -> Option<Record> {
+    /// The same record with its large value in a mapped file; `None` if the value is small.
+    pub(super) fn moved_to(&self, value: Bytes, sum: Option<u32>) -> Option<Record> {
         let Body::Split(split) = &self.0 else { return None };
-        Some(Record(Body::Split(Arc::new(Split { head: split.head.clone(), value }))))
+        Some(Record(Body::Split(Arc::new(Split { head: split.head.clone(), value, sum }))))
+    }
+
+    /// The checksum of the value. A mapped one is not read for it.
+    pub(super) fn sum(&self) -> u32 {
+        self.mapped_sum(self.unverified_value()).unwrap_or_else(|| crc32c::of(self.unverified_value()))
+    }
+
+    /// The checksum of `value`, if that is this record's own buffer and a part of a mapped file.
+    pub(super) fn mapped_sum(&self, value: &[u8]) -> Option<u32> {
+        let Body::Split(split) = &self.0 else { return None };
+        split.sum.filter(|_| core::ptr::eq(&split.value[..], value))
     }
 
     /// The bytes from the length of the key on, up to the value at least.
@@ -158,7 +190,19 @@ impl Record {
         self.parts().0
     }
 
+    /// Reads all of a mapped value to verify it, as every method does that hands out the value.
+    ///
+    /// # Panics
+    /// With [`CHANGED_VALUE`], if it has changed.
     pub fn value(&self) -> &[u8] {
+        match &self.0 {
+            Body::Whole(bytes) => &bytes[self.value_start()..],
+            Body::Split(split) => split.verified(),
+        }
+    }
+
+    /// The value for its length or address, or after it was verified.
+    pub fn unverified_value(&self) -> &[u8] {
         match &self.0 {
             Body::Whole(bytes) => &bytes[self.value_start()..],
             Body::Split(split) => &split.value,
@@ -169,6 +213,14 @@ impl Record {
     pub fn shared_value(&self) -> Bytes {
         match &self.0 {
             Body::Whole(_) => self.shared_head().split_off(self.value_start()),
+            Body::Split(split) => split.verified().clone(),
+        }
+    }
+
+    /// [`Record::shared_value`] for a value that was verified just now.
+    pub(crate) fn shared_verified_value(&self) -> Bytes {
+        match &self.0 {
+            Body::Whole(_) => self.shared_value(),
             Body::Split(split) => split.value.clone(),
         }
     }
@@ -184,7 +236,7 @@ impl Record {
         let mut key = self.shared_head();
         let value = match &self.0 {
             Body::Whole(_) => key.split_off(self.value_start()),
-            Body::Split(split) => split.value.clone(),
+            Body::Split(split) => split.verified().clone(),
         };
         self.pair(key, value)
     }
@@ -254,7 +306,7 @@ impl Record {
             len += 1;
         } else {
             len += number_len(number(numbers, 0)) + number_len(number(numbers, 1)) + number_len(version);
-            len += bytes_len(self.value()) + number_len(number(numbers, 3));
+            len += bytes_len(self.unverified_value()) + number_len(number(numbers, 3));
         }
         len as u64
     }
@@ -316,7 +368,7 @@ impl fmt::Debug for Record {
             return write!(f, "{main}.{sub} delete {key}");
         }
         let (value, created, version, lease) =
-            (self.value().escape_ascii(), self.create_revision(), self.version(), self.lease());
+            (self.unverified_value().escape_ascii(), self.create_revision(), self.version(), self.lease());
         write!(f, "{main}.{sub} put {key}={value} created={created} version={version} lease={lease:x}")
     }
 }

@@ -32,7 +32,7 @@ impl StoredValue {
     /// The value of this record, if the file has it up to this offset.
     pub fn ending_at(end: u64, record: &Record) -> StoredValue {
         let (main, sub) = record.revision();
-        let len = record.value().len();
+        let len = record.unverified_value().len();
         StoredValue {
             main,
             sub: u32::try_from(sub).expect("a record stores it in as many bits"),
@@ -100,13 +100,20 @@ impl Store {
                 self.keyspace.large_value_after(relocation.last)
             } else {
                 self.keyspace.change_at(stored.revision()).inspect(|record| {
-                    assert_eq!(record.value().len(), stored.len as usize, "a revision has one value");
+                    assert_eq!(
+                        record.unverified_value().len(),
+                        stored.len as usize,
+                        "a revision has one value"
+                    );
                 })
             };
             // A compaction may have removed the record since the checkpoint was taken.
             let Some(record) = record else { continue };
             let value = slice(&relocation.image, stored.offset, stored.len as usize);
-            if let Some(moved) = value.and_then(|value| record.moved_to(value)) {
+            let is_trusted = self.bugs.has(SeededBug::MovedValuesUnverified)
+                || self.bugs.has(SeededBug::ValuesMovedInOrder);
+            let sum = (!is_trusted).then(|| record.sum());
+            if let Some(moved) = value.and_then(|value| record.moved_to(value, sum)) {
                 relocation.last = moved.revision();
                 self.keyspace.replace(moved);
             }

@@ -6,7 +6,7 @@ use super::{
     relocate::slice,
     stored_pair::StoredPair,
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBug, SeededBugs, crc32c};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
@@ -127,8 +127,10 @@ impl Restoring {
             .as_ref()
             .zip(place)
             .and_then(|(image, place)| slice(image, place + pair.value_at as u64, pair.value.len()));
+        let is_summed = mapped.is_some() && !self.bugs.has(SeededBug::LoadedValuesUnverified);
+        let sum = is_summed.then(|| crc32c::of(pair.value));
         let value = mapped.unwrap_or_else(|| Bytes::copy_from_slice(pair.value));
-        Record::with_large(meta, pair.key, value, &mut self.scratch)
+        Record::with_large(meta, pair.key, value, sum, &mut self.scratch)
     }
 
     /// `scheduled` and `finished` are the bounds of the last compactions that were begun and finished. The records

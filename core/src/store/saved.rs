@@ -20,7 +20,7 @@ impl Saved for Record {
         for number in [main, sub, self.create_revision(), self.version(), self.lease()] {
             number.save(to);
         }
-        to.value(self.value(), self.has_large_value());
+        to.value(self.unverified_value(), self.has_large_value());
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
         let key = from.bytes()?;

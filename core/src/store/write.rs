@@ -115,7 +115,12 @@ impl Write<'_> {
         // A value must not keep a buffer in memory that is mostly something else.
         let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
         let own = is_small_part.then(|| Bytes::copy_from_slice(value));
-        let record = Record::new(meta, key, own.as_ref().unwrap_or(value), scratch);
+        let value = own.as_ref().unwrap_or(value);
+        // A put that keeps the value shares it, and so its checksum.
+        let record = match replaced.as_ref().and_then(|kept| kept.mapped_sum(value)) {
+            Some(sum) => Record::with_large(meta, key, value.clone(), Some(sum), scratch),
+            None => Record::new(meta, key, value, scratch),
+        };
         keyspace.revision = self.main;
         keyspace.add(record.clone());
         // Events tell of the pair before the revision, not of one that this revision made itself.

@@ -103,7 +103,7 @@ impl Reader {
             torn = is_last
                 && self.expected().is_none()
                 && matches!(why, Why::Frame | Why::Crc)
-                && tear::is_interrupted(bytes, at, self.stamp, self.crc);
+                && tear::is_interrupted(bytes, at, self.stamp, self.crc, self.bugs);
             if torn {
                 break;
             }
@@ -239,7 +239,7 @@ impl Reader {
                     Some(entry) => entry,
                     None => raftpb::Entry::decode(data).map_err(decode)?,
                 };
-                if mend::is_entry(&entry) {
+                if mend::is_entry(&entry) || self.bugs.has(SeededBug::RecordTypeTrusted) {
                     self.entry(entry)
                 } else {
                     Err(Why::UnknownRecord(record.r#type))
@@ -248,7 +248,8 @@ impl Reader {
             Some(Kind::State) => {
                 let usual = frame::usual_state(&data);
                 let state = usual.map_or_else(|| raftpb::HardState::decode(&data[..]), Ok).map_err(decode)?;
-                if !mend::is_state(&state) || (usual.is_none() && mend::has_payload(&data)) {
+                let is_entry = !mend::is_state(&state) || (usual.is_none() && mend::has_payload(&data));
+                if is_entry && !self.bugs.has(SeededBug::RecordTypeTrusted) {
                     return Err(Why::UnknownRecord(record.r#type));
                 }
                 self.state(state);

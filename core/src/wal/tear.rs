@@ -9,14 +9,23 @@ use super::{
     frame::{self, Fields, Stamp, WORD},
     mend::mended,
 };
+use crate::{SeededBug, SeededBugs};
 
 /// Disks write whole sectors.
 const SECTOR: usize = 512;
 
 /// Whether the frame at `at`, which cannot be read, belongs to an interrupted write. The frames before it are whole: `last` is
 /// the stamp of the last one, `crc` their checksum.
-pub fn is_interrupted(segment: &[u8], at: usize, last: Stamp, crc: u32) -> bool {
+pub fn is_interrupted(segment: &[u8], at: usize, last: Stamp, crc: u32, bugs: SeededBugs) -> bool {
     let (lacks_sector, word) = missing_sector(segment, at);
+    if bugs.has(SeededBug::LengthTakenForTear)
+        && frame::read_word(word).is_some_and(|(length, _)| at + WORD + length > segment.len())
+    {
+        return true;
+    }
+    if bugs.has(SeededBug::LastWriteTakenForTorn) {
+        return !has_other_write(segment, at, last);
+    }
     // The word is in another sector than the record, so a missing word says nothing.
     let is_torn_off = word == 0 && last.write > 0;
     lacks_sector
