@@ -11,10 +11,13 @@
 //!
 //! Folders are durable as soon as they are created.
 mod faults;
+mod flipped;
+mod pages;
 mod port;
 mod world;
 
 pub use faults::{Knobs, Loss};
+pub use flipped::Flip;
 pub use port::{SimDisk, SimFile};
 
 use bytes::Bytes;
@@ -101,6 +104,9 @@ pub struct DiskContents {
     broke_a_promise: bool,
     /// The names that a lying `sync_dir` reported as durable.
     promised_names: Option<BTreeMap<String, Inode>>,
+    /// A bit that is flipped for now, and its file.
+    flipped: Option<(Inode, Flip)>,
+    pages: pages::Pages,
 }
 
 impl DiskContents {
@@ -162,6 +168,7 @@ impl DiskContents {
             return false;
         }
         self.change_name(NameChange::Rename { from: from.to_owned(), to: to.to_owned(), inode });
+        self.pages.named(inode, to);
         true
     }
 

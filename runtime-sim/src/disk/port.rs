@@ -161,6 +161,7 @@ impl File for SimFile {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let bytes = self.read_at(0, usize::MAX).await?;
+        let bytes = self.disk.handle.enter(|world| world.map(self.disk.life.member, self.inode, bytes));
         Ok(Bytes::from_owner(Mapped { bytes, _life: self.disk.life.mapped.clone() }))
     }
 

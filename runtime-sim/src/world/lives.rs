@@ -6,7 +6,7 @@ use crate::{
     fuse::{Effect, Fuse},
     mailbox::Mailbox,
 };
-use detcd_core::{MemberId, Moment};
+use detcd_core::{MemberId, Moment, store::CHANGED_VALUE};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -111,6 +111,11 @@ impl World {
         }
     }
 
+    /// Whether the member runs and has finished its boot.
+    pub fn has_booted(&self, member: Slot) -> bool {
+        self.members[member].serve.is_some()
+    }
+
     pub fn is_stopping(&self, member: Slot) -> bool {
         self.is_up(member) && self.members[member].is_stopping
     }
@@ -172,6 +177,13 @@ impl World {
     pub(super) fn panicked(&mut self, member: Slot, life: u64, what: &str, place: &str) {
         if self.members[member].lives != life || self.members[member].life.is_none() {
             return;
+        }
+        if what.contains(CHANGED_VALUE)
+            && self.disk(member).has_changed_pages()
+            && let Some(life) = self.members[member].life.clone()
+        {
+            self.count("member: stopped at a changed page");
+            return self.halt(&life, CHANGED_VALUE);
         }
         self.record(&Event::Panicked { member, what });
         let before = self.violations.len();

@@ -101,6 +101,10 @@ impl Plan {
         self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::LeadershipTransfer { .. }))
     }
 
+    pub fn flips_bits(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::FlippedBit { .. }))
+    }
+
     pub fn stops_clocks(&self) -> bool {
         self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Freeze { .. }))
     }

@@ -115,6 +115,42 @@ pub const FAULTS: [&str; 110] = [
     "wall clock steps forward",
 ];
 
+/// Counters of flipped bits and changed pages that any thousand seeds of the default profile must reach.
+const DAMAGE: [&str; 32] = [
+    "changed pages",
+    "disk: mapped pages changed",
+    "flipped bit",
+    "flipped: a draft or a broken file",
+    "flipped: a hard state",
+    "flipped: a key of an image",
+    "flipped: a meta page of a restored file",
+    "flipped: a meta page of an image",
+    "flipped: a page header of an image",
+    "flipped: a value of an image",
+    "flipped: an element of an image",
+    "flipped: in an older segment",
+    "flipped: in the last segment",
+    "flipped: in the last write",
+    "flipped: the checksum of a record",
+    "flipped: the data of an entry",
+    "flipped: the framing of a record",
+    "flipped: the index of an entry",
+    "flipped: the length of a record",
+    "flipped: the mark of a checkpoint",
+    "flipped: the member refuses to start",
+    "flipped: the member starts",
+    "flipped: the metadata of a segment",
+    "flipped: the padding of a record",
+    "flipped: the size of a record's padding",
+    "flipped: the small file of a checkpoint",
+    "flipped: the stamp of a record",
+    "flipped: the sums of an image",
+    "flipped: the term of an entry",
+    "flipped: the type of a record",
+    "flipped: unused bytes of an image",
+    "member: stopped at a changed page",
+];
+
 /// Counters of probes that any thousand seeds must reach.
 pub const SEEN: [&str; 142] = [
     "judged: early promotion refused",
@@ -274,5 +310,5 @@ pub const ACCESS: [&str; 7] = [
 
 /// The counters that a thousand seeds should have reached and did not.
 pub fn never<N>(counts: &BTreeMap<String, N>) -> impl Iterator<Item = &'static str> {
-    FAULTS.into_iter().chain(SEEN).chain(ACCESS).filter(|what| !counts.contains_key(*what))
+    FAULTS.into_iter().chain(DAMAGE).chain(SEEN).chain(ACCESS).filter(|what| !counts.contains_key(*what))
 }

@@ -19,7 +19,7 @@ use crate::{
     check::checkers::{self, Linearizability, RevisionRecords, RunHistory},
     check::invariants::{
         Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
-        NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
+        NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
     },
     check::probes::Probes,
     check::spec::{self, RaftSpec},
@@ -238,7 +238,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     let (plan, members) = (&harness.plan, harness.cluster.len());
     let past = initial_data.map_or(&[][..], |initial_data| &initial_data.entries);
     world.add_observer(OneLeaderPerTerm::default());
-    world.add_observer(HaltsWithReason::new(members));
+    world.add_observer(HaltsWithReason::new(members, options.causes));
     world.add_observer(if harness.changes_members() {
         let membership_log = harness.cluster.membership_log().clone();
         Durability::of_changing(membership_log, plan.settings.members, members, options.causes)
@@ -275,6 +275,9 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     if harness.changes_members() {
         world.add_observer(UnsafeChanges::new(members, plan.settings.strict_reconfig));
+    }
+    if plan.flips_bits() {
+        world.add_observer(NoForgetfulVote::default());
     }
     if let Some(initial_data) = initial_data {
         initial_data.write(world);

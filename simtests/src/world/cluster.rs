@@ -152,6 +152,10 @@ impl Cluster {
     /// The machine whose disk has all committed entries: the one that every other voter would elect. A machine whose
     /// log removes its own member does not count.
     fn most_complete(&self) -> Option<Slot> {
+        if self.handle.enter(|world| (0..world.len()).any(|slot| world.disk(slot).flipped().is_some())) {
+            // The log with the flipped bit may be the one.
+            return None;
+        }
         let listed = self.membership_log.newest();
         let voters = listed.iter().filter(|member| !member.is_learner && self.is_settled(member));
         let ends = voters.filter_map(|member| {
@@ -274,6 +278,12 @@ impl Cluster {
     /// The latest state that the member has published.
     pub fn update(&self, slot: Slot) -> Option<Arc<StateUpdate>> {
         self.booted(slot).map(|(node, _)| node.latest())
+    }
+
+    /// Whether values of the member may have changed on their way from the disk. Reading one ends the reader, so checkers
+    /// leave its state alone. It is restarted before the final checks.
+    pub fn has_changed_pages(&self, slot: Slot) -> bool {
+        self.handle.enter(|world| world.disk(slot).has_changed_pages())
     }
 
     /// The latest state of each living member that runs.

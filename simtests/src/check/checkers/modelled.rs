@@ -83,7 +83,7 @@ impl ModelComparison {
             if stopped() {
                 break;
             }
-            if let Some(update) = cluster.update(slot) {
+            if let Some(update) = cluster.update(slot).filter(|_| !cluster.has_changed_pages(slot)) {
                 let mut samples = self.samples.lock();
                 samples.push(Sample::published(slot, update));
             }

@@ -69,8 +69,11 @@ impl ShownRevisions {
 }
 
 impl ClientObserver for ShownRevisions {
-    fn observe(&self, event: ClientEvent<'_>, _: &Cluster) -> Option<Finding> {
+    fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding> {
         let ClientEvent::Answering(answer) = event else { return None };
+        if cluster.has_changed_pages(answer.member) {
+            return None;
+        }
         Some(("same-state", self.check_state(answer.member, answer.life, answer.state)?))
     }
 }

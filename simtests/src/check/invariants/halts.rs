@@ -1,7 +1,11 @@
 //! A member halts only if its disk fails, and always if its disk destroyed synced data. Then it names the file, and
 //! never goes on with the rest. A member that finds any other damage has caused it itself, or cannot read the files
 //! that a crash leaves.
-use crate::{world::nemesis::names_damage, world::wal::is_log};
+use crate::{
+    world::nemesis::{BOOTED, names_damage, names_flip},
+    world::wal::is_log,
+};
+use detcd_core::store::CHANGED_VALUE;
 use detcd_runtime_sim::{Slot, World, observer};
 
 /// The error text of a failed disk. A full disk has another one, and is no reason to halt.
@@ -10,11 +14,13 @@ const EXCUSE: &str = "input/output error";
 pub struct HaltsWithReason {
     /// Whether the log was damaged at each member's boot.
     damaged: Vec<bool>,
+    /// Also report a start with a flipped bit, not only what is lost by it.
+    causes: bool,
 }
 
 impl HaltsWithReason {
-    pub fn new(members: usize) -> HaltsWithReason {
-        HaltsWithReason { damaged: vec![false; members] }
+    pub fn new(members: usize, causes: bool) -> HaltsWithReason {
+        HaltsWithReason { damaged: vec![false; members], causes }
     }
 
     fn booting(&mut self, member: Slot, world: &World) {
@@ -23,7 +29,16 @@ impl HaltsWithReason {
     }
 
     fn noted(&self, member: Slot, line: &str, world: &mut World) {
-        if !self.damaged[member] || !line.contains(" booted member=") {
+        if let Some((flip, Some(name))) = world.disk(member).flipped()
+            && flip.changes_meaning
+            && self.causes
+            && line.contains(BOOTED)
+        {
+            let text =
+                format!("m{} boots, and {} is damaged at byte {} of {name}", member + 1, flip.field, flip.at);
+            world.report_violation("damage", text);
+        }
+        if !self.damaged[member] || !line.contains(BOOTED) {
             return;
         }
         // The damaged file may be a segment that was not needed, and whose removal a power loss had undone. Then it is
@@ -38,7 +53,9 @@ impl HaltsWithReason {
 }
 
 fn halted(member: Slot, why: &str, world: &mut World) {
-    if !why.contains(EXCUSE) && !names_damage(world, member, why) {
+    let has_changed_value = why == CHANGED_VALUE && world.disk(member).has_changed_pages();
+    let names_file = names_damage(world, member, why) || names_flip(world, member, why);
+    if !why.contains(EXCUSE) && !names_file && !has_changed_value {
         world.report_violation("recovery", format!("m{} gives up: {why}", member + 1));
     }
 }

@@ -3,6 +3,7 @@ mod areas;
 mod branch;
 mod burst;
 mod faults;
+mod flips;
 mod in_flight;
 mod intruder;
 mod kinds;

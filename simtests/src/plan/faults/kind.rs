@@ -1,5 +1,5 @@
 //! The kinds of faults, with their names and descriptions. `plan::draw` draws them, and `world::nemesis` injects them.
-use super::Names;
+use super::{Field, Names};
 use detcd_runtime_sim::{Slot, fuse::Effect, links::Weather};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -70,6 +70,10 @@ pub enum FaultKind {
     FullFolder { member: Slot },
     /// A disk reports syncs that it has not done, as a write cache does that ignores flushes. Then the power fails.
     LyingDisk { member: Slot },
+    /// A bit flips in a field of this kind, and the member restarts. If it refuses to, the bit is corrected.
+    FlippedBit { member: Slot, field: Field, place: u64 },
+    /// This bit flips in each page of the checkpoints that a member maps, and not in their files.
+    ChangedPages { member: Slot, bit: u64, reboots: bool },
 }
 
 /// How many machines lose power.
@@ -134,6 +138,8 @@ impl FaultKind {
             Self::ImagesRot { .. } => "bit rot in every checkpoint",
             Self::FullFolder { .. } => "full disk for checkpoints",
             Self::LyingDisk { .. } => "lying disk",
+            Self::FlippedBit { .. } => "flipped bit",
+            Self::ChangedPages { .. } => "changed pages",
         }
     }
 
@@ -170,6 +176,8 @@ impl FaultKind {
             | Self::ImageRot { member, .. }
             | Self::ImagesRot { member, .. }
             | Self::FullFolder { member }
+            | Self::FlippedBit { member, .. }
+            | Self::ChangedPages { member, .. }
             | Self::LyingDisk { member } => vec![*member],
         }
     }
@@ -244,7 +252,11 @@ impl fmt::Display for FaultKind {
             Self::FailingWrites { member, full: false, permille } => {
                 write!(f, "m{}, {permille} in 1000", member + 1)
             }
-            Self::FailingReads { member, reboots: true } => write!(f, "m{}, which boots again", member + 1),
+            Self::FailingReads { member, reboots: true }
+            | Self::ChangedPages { member, reboots: true, .. } => {
+                write!(f, "m{}, which boots again", member + 1)
+            }
+            Self::FlippedBit { member, field, .. } => write!(f, "m{}, {}", member + 1, field.name()),
             Self::FailingWrites { member, .. }
             | Self::FailingReads { member, .. }
             | Self::BitRot { member, .. }
@@ -252,6 +264,7 @@ impl fmt::Display for FaultKind {
             | Self::ImageRot { member, .. }
             | Self::ImagesRot { member, .. }
             | Self::FullFolder { member }
+            | Self::ChangedPages { member, .. }
             | Self::LyingDisk { member } => write!(f, "m{}", member + 1),
         }
     }

@@ -1,8 +1,10 @@
 //! The faults of a plan, as plain data. A [`Fault`] begins at a time, a [`TriggeredFault`] waits for a moment.
+mod field;
 mod kind;
 mod permanent;
 mod triggered;
 
+pub use field::{Field, FileKind};
 pub use kind::{Extent, FaultKind, Shape};
 pub use permanent::{FinalFault, PermanentFailures};
 pub(crate) use triggered::neighbour;

@@ -103,7 +103,10 @@ impl StateRecorder {
     }
 
     fn look(&self, member: Slot, world: &World) {
-        if let Some(update) = self.nodes.latest(world, member) {
+        // Reading a value on a changed page would end the reader.
+        if !world.disk(member).has_changed_pages()
+            && let Some(update) = self.nodes.latest(world, member)
+        {
             self.seen.lock().compare(member, &update, world);
         }
     }

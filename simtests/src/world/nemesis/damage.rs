@@ -1,8 +1,8 @@
 //! A disk destroys synced data: a bit flips, or a write lands in the wrong place. Raft survives that on a minority of
 //! disks only, so only members with permanent failures have such disks.
 //!
-//! The damage always hits the data of an entry that is not the last record of its segment. etcd's format protects
-//! neither a record's type nor its length, and a damaged last record cannot be told from a torn write.
+//! This damage stays, and hits the data of an entry that is not the last record of its segment. `flips` hits every other
+//! field.
 use crate::world::wal::{CHECKPOINTS, FOLDER, entry_data, read};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{
@@ -81,7 +81,7 @@ fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, 
 
 /// Whether the member can start from an older checkpoint without losing entries. The log does not lead from older ones
 /// to a checkpoint that came from the leader.
-fn has_another_start(disk: &DiskContents) -> bool {
+pub fn has_another_start(disk: &DiskContents) -> bool {
     let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
     let usable = log.starts().filter(|start| {
         let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));

@@ -1,5 +1,5 @@
 //! Begins and ends each kind of fault.
-use super::damage;
+use super::{damage, flips};
 use crate::{plan::faults::FaultKind, world::wal::CHECKPOINTS};
 use detcd_runtime_sim::{Slot, World};
 
@@ -82,6 +82,16 @@ pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
             world.disk_mut(member).knobs.full_folder = Some(CHECKPOINTS.to_owned());
         }
         FaultKind::LyingDisk { member } => world.disk_mut(member).knobs.sync_lies = true,
+        FaultKind::FlippedBit { member, field, place } => {
+            flips::flip_and_restart(world, member, field, place)
+        }
+        FaultKind::ChangedPages { member, bit, reboots } if !world.is_calm => {
+            world.disk_mut(member).change_pages(Some(bit));
+            if reboots {
+                reboot(world, member);
+            }
+        }
+        FaultKind::ChangedPages { .. } => {}
     }
 }
 
@@ -136,6 +146,7 @@ pub fn end(world: &mut World, kind: &FaultKind) {
             }
             world.disk_mut(member).knobs.sync_lies = false;
         }
+        FaultKind::ChangedPages { member, .. } => drop_changed_pages(world, member),
         // These faults end by themselves, or cannot be undone.
         FaultKind::Restart { .. }
         | FaultKind::RestartStorm { .. }
@@ -145,7 +156,8 @@ pub fn end(world: &mut World, kind: &FaultKind) {
         | FaultKind::BitRot { .. }
         | FaultKind::Misdirected { .. }
         | FaultKind::ImageRot { .. }
-        | FaultKind::ImagesRot { .. } => {}
+        | FaultKind::ImagesRot { .. }
+        | FaultKind::FlippedBit { .. } => {}
     }
 }
 
@@ -160,6 +172,15 @@ pub fn mend_disk(world: &mut World, member: Slot) {
     knobs.slowness = 1;
     knobs.stuck_until_ns = 0;
     knobs.sync_lies = false;
+    drop_changed_pages(world, member);
+}
+
+/// Restarts a member that has not noticed its changed pages yet: checkers could not read its state.
+fn drop_changed_pages(world: &mut World, member: Slot) {
+    world.disk_mut(member).change_pages(None);
+    if world.disk(member).has_changed_pages() {
+        reboot(world, member);
+    }
 }
 
 fn reboot(world: &mut World, member: Slot) {

@@ -2,10 +2,13 @@
 mod actions;
 mod damage;
 mod faults;
+mod fields;
+mod flips;
 mod supervisor;
 mod triggers;
 
-pub use supervisor::{Supervisor, names_damage};
+pub use flips::names_flip;
+pub use supervisor::{BOOTED, Supervisor, names_damage};
 pub use triggers::Triggers;
 
 use super::cluster::Cluster;

@@ -1,5 +1,9 @@
 //! Restarts members that halted, as an init system would.
+use super::flips;
 use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
+
+/// A part of a member's note that its start has succeeded.
+pub const BOOTED: &str = " booted member=";
 
 pub struct Supervisor {
     rng: Rng,
@@ -12,6 +16,9 @@ impl Supervisor {
     }
 
     fn halted(&mut self, member: Slot, why: &str, world: &mut World) {
+        if flips::names_flip(world, member, why) {
+            return flips::correct_and_start(world, member);
+        }
         // A running member that finds damage can start from another checkpoint.
         if names_damage(world, member, why) && !why.starts_with("values in memory") {
             // After a restart, the member would halt again.
@@ -26,6 +33,11 @@ impl Supervisor {
 observer! {
     impl Observer for Supervisor (&mut self, world) {
         Halted { member, why } => { self.halted(member, why, world) }
+        Noted { member, line } => {
+            if let Some((flip, _)) = world.disk(member).flipped().filter(|_| line.contains(BOOTED)) {
+                flips::accepted(world, member, flip);
+            }
+        }
     }
 }
 

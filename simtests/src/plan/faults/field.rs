@@ -1,0 +1,101 @@
+//! The kinds of fields in a member's files, in which a bit can flip.
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Field {
+    /// The length in the word before a record of the log.
+    Length,
+    /// The bits of that word that tell the size of the padding.
+    PaddingSize,
+    /// The bits of that word that tell which write the record belongs to.
+    Stamp,
+    /// The zeros behind a record.
+    Padding,
+    RecordType,
+    Checksum,
+    /// The tags of a record's fields, and the length of its data.
+    Framing,
+    EntryTerm,
+    EntryIndex,
+    EntryData,
+    HardState,
+    Metadata,
+    /// The mark of a checkpoint in the log.
+    Mark,
+    /// A meta page of a checkpoint's image.
+    MetaPage,
+    PageHeader,
+    /// The flags, position and sizes of a row in an image.
+    Element,
+    Key,
+    Value,
+    /// The bytes behind the last row of a page.
+    Unused,
+    /// The checksums beside an image.
+    Sums,
+    /// etcd's small file beside an image. Only the sender of a snapshot reads it.
+    SnapFile,
+    /// A meta page of the file `db` that a restore wrote. The rest of that file has no checksums.
+    Backend,
+    /// A draft, or the copy of a broken file.
+    Leftover,
+}
+
+/// The file that has a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    Log,
+    Image,
+    Other,
+}
+
+impl Field {
+    pub fn file(self) -> FileKind {
+        match self {
+            Self::MetaPage | Self::PageHeader | Self::Element | Self::Key | Self::Value | Self::Unused => {
+                FileKind::Image
+            }
+            Self::Sums | Self::SnapFile | Self::Backend | Self::Leftover => FileKind::Other,
+            _ => FileKind::Log,
+        }
+    }
+
+    /// Whether each bit of this field is a part of what the log says. Padding is not, stamps matter only behind a torn
+    /// write, and protobuf has several encodings of one record.
+    pub fn has_meaning(self) -> bool {
+        self.file() == FileKind::Log && !matches!(self, Self::Stamp | Self::Padding | Self::Framing)
+    }
+
+    /// The name under which flips in this field are counted.
+    pub fn counted(self) -> &'static str {
+        match self {
+            Self::Length => "flipped: the length of a record",
+            Self::PaddingSize => "flipped: the size of a record's padding",
+            Self::Stamp => "flipped: the stamp of a record",
+            Self::Padding => "flipped: the padding of a record",
+            Self::RecordType => "flipped: the type of a record",
+            Self::Checksum => "flipped: the checksum of a record",
+            Self::Framing => "flipped: the framing of a record",
+            Self::EntryTerm => "flipped: the term of an entry",
+            Self::EntryIndex => "flipped: the index of an entry",
+            Self::EntryData => "flipped: the data of an entry",
+            Self::HardState => "flipped: a hard state",
+            Self::Metadata => "flipped: the metadata of a segment",
+            Self::Mark => "flipped: the mark of a checkpoint",
+            Self::MetaPage => "flipped: a meta page of an image",
+            Self::PageHeader => "flipped: a page header of an image",
+            Self::Element => "flipped: an element of an image",
+            Self::Key => "flipped: a key of an image",
+            Self::Value => "flipped: a value of an image",
+            Self::Unused => "flipped: unused bytes of an image",
+            Self::Sums => "flipped: the sums of an image",
+            Self::SnapFile => "flipped: the small file of a checkpoint",
+            Self::Backend => "flipped: a meta page of a restored file",
+            Self::Leftover => "flipped: a draft or a broken file",
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        self.counted().trim_start_matches("flipped: ")
+    }
+}
