@@ -331,7 +331,7 @@ impl Reader {
         // Otherwise the leader has sent again what the disk had lost.
         self.sure_entries = None;
         if let (Some(first), Some(last)) = (self.log.entries.first(), self.log.entries.last()) {
-            let (first, have) = (first.index, last.index);
+            let (first, first_term, have) = (first.index, first.term, last.index);
             if entry.index > have.saturating_add(1) {
                 // Allowed after the mark of a checkpoint that holds the missing entries.
                 let found = entry.index;
@@ -344,7 +344,13 @@ impl Reader {
                 let place = entry.index.checked_sub(first).and_then(|place| usize::try_from(place).ok());
                 let held = place.and_then(|place| self.log.entries.get(place));
                 let is_repeated = held.is_some_and(|held| held.term == entry.term);
-                if entry.index < first || (is_repeated && !self.bugs.has(SeededBug::VotePromiseForgotten)) {
+                // A member without a state begins again at the first entry, or behind a snapshot. Any other entry
+                // below the first, or one of a later term, replaces a conflicting tail that began in a removed segment.
+                let follows = |mark: &walpb::Snapshot| mark.index.checked_add(1) == Some(entry.index);
+                let begins_again = entry.index < first
+                    && entry.term <= first_term
+                    && (entry.index == 1 || self.log.snapshots.iter().any(follows));
+                if begins_again || (is_repeated && !self.bugs.has(SeededBug::VotePromiseForgotten)) {
                     // A leader never sends an entry that the member has. So the member had lost its state, and it
                     // must remember what it may have acknowledged until it has as much again.
                     self.log.forgotten = self.log.forgotten.max(have);

@@ -545,6 +545,21 @@ fn records_after_damage_are_a_separate_log() {
 }
 
 #[test]
+fn a_tail_that_conflicts_from_a_removed_segment_on_is_no_loss() {
+    let forgotten = |index, term| {
+        let mut files = Files::default();
+        let mut writer = Writer::create(&META, BIG);
+        writer.restore(&mark(5));
+        writer.save(&[entry(11, 3, 1), entry(12, 3, 1)], Some(&state(3, 5)));
+        writer.save(&[entry(index, term, 1)], Some(&state(4, 5)));
+        files.write(&mut writer);
+        files.read().unwrap().forgotten
+    };
+    assert_eq!([forgotten(9, 4), forgotten(9, 2), forgotten(6, 4)], [0; 3]);
+    assert_eq!(forgotten(6, 2), 12, "the member may have begun again behind the snapshot");
+}
+
+#[test]
 fn an_entry_below_the_first_one_shows_a_loss() {
     let mut files = Files::default();
     let mut writer = Writer::create(&META, BIG);
