@@ -251,6 +251,22 @@ bugs! {
         "a value that has moved to a mapped checkpoint is served although its page has changed";
     LoadedValuesUnverified = "loaded_values_unverified", "own", "":
         "a mapped checkpoint is verified at the start only, and its pages change later";
+    ClosedStreamStaysIndexed = "closed_stream_stays_indexed", "own", "":
+        "the watchers of a closed stream stay in the index of keys";
+    TimedOutRequestStays = "timed_out_request_stays", "own", "":
+        "a request that timed out waits for its entry for ever";
+    RevokedLeaseKeepsDeadline = "revoked_lease_keeps_deadline", "own", "":
+        "the leader keeps the deadline of a revoked lease";
+    FailedCheckpointStays = "failed_checkpoint_stays", "own", "":
+        "the temporary file of a checkpoint that failed is not removed";
+    OldSumsStay = "old_sums_stay", "own", "":
+        "an old checkpoint is removed without the file of its checksums";
+    BacksOffOneEntry = "backs_off_one_entry", "own", "":
+        "a leader ignores the hint of a rejection and goes back one entry at a time";
+    ElectionTimeoutDrawnOnce = "election_timeout_drawn_once", "own", "":
+        "a member's election timeout is random, but the same for every election";
+    ElectionTimerNotPostponed = "election_timer_not_postponed", "own", "":
+        "with pre-vote, a follower campaigns although it hears its leader";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -107,18 +107,26 @@ impl<R: Runtime> CheckpointWriter<R> {
                     Level::Warn,
                     Line::new("failed to save snapshot").with("snapshot-index", index).text("error", &error),
                 );
-                // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
-                // write it again.
-                let small = files::snap(log_position.term, index);
-                let names = self.list(files::FOLDER).await;
-                let is_whole = names.iter().any(|name| small == format!("{}/{name}", files::FOLDER));
-                for name in [small, files::sums(index), files::image(index)] {
-                    self.remove(&files::draft(&name)).await;
-                    if !is_whole {
-                        self.remove(&name).await;
-                    }
-                }
+                self.remove_failed(log_position).await;
                 self.inbox.push_completion(Input::CheckpointFailed { index });
+            }
+        }
+    }
+
+    /// Removes what a failed attempt has written of a checkpoint.
+    pub async fn remove_failed(&self, log_position: &LogPosition) {
+        let index = log_position.index;
+        // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
+        // write it again.
+        let small = files::snap(log_position.term, index);
+        let names = self.list(files::FOLDER).await;
+        let is_whole = names.iter().any(|name| small == format!("{}/{name}", files::FOLDER));
+        for name in [small, files::sums(index), files::image(index)] {
+            if !self.bugs.has(SeededBug::FailedCheckpointStays) {
+                self.remove(&files::draft(&name)).await;
+            }
+            if !is_whole {
+                self.remove(&name).await;
             }
         }
     }
@@ -247,6 +255,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             let path = format!("{}/{name}", files::FOLDER);
             if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
                 && index < below
+                && !(self.bugs.has(SeededBug::OldSumsStay) && path == files::sums(index))
                 && self.remove(&path).await
             {
                 removed.push(path);

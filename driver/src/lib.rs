@@ -35,6 +35,7 @@ mod polled;
 pub mod recorder;
 mod recovery;
 pub mod runtime;
+mod size_probe;
 mod snapshot_transfer;
 mod telemetry;
 mod turn;

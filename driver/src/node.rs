@@ -15,14 +15,16 @@ use crate::{
     pending_requests::{PendingRequests, Turn},
     polled::PolledNode,
     recorder::Recorder,
-    recovery, snapshot_transfer as transfer,
+    recovery,
+    size_probe::SizeProbe,
+    snapshot_transfer as transfer,
     turn::{self, Turns},
     versions,
     watch_hubs::{self, HubTurns, WatchHubs},
 };
 use detcd_core::{
     ClientError, Config, Effect, Effects, Input, Line, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
-    SeededBug, Span, StateUpdate, auth::Principal, state::tally, watch::HubConfig,
+    SeededBug, Span, StateUpdate, auth::Principal, saved::Sizes, state::tally, watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::sync::Arc;
@@ -50,6 +52,7 @@ pub(crate) struct Inner<R: Runtime> {
     /// Opens when the initial corruption check has passed or has taken too long.
     pub trusted: Latch,
     pub inbound_streams: transfer::InboundStreams,
+    size_probe: SizeProbe,
 }
 
 /// The lengths of a member's queues.
@@ -178,6 +181,7 @@ async fn assemble<R: Runtime>(
         released: Latch::default(),
         trusted: Latch::default(),
         inbound_streams: transfer::InboundStreams::default(),
+        size_probe: SizeProbe::default(),
     });
     let node = Node(inner, Caller::default());
     let executor = EffectExecutor {
@@ -226,7 +230,8 @@ async fn assemble<R: Runtime>(
     }
     let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
     node.0.meters.recording.set(u64::from(recorder.is_some()));
-    let turns = Turns::new(replica, effects, inbox, limits.inputs_per_turn, executor, recorder);
+    let size_probe = node.0.size_probe.clone();
+    let turns = Turns::new(replica, effects, inbox, limits.inputs_per_turn, executor, recorder, size_probe);
     Ok((node, turns, hubs))
 }
 
@@ -305,6 +310,21 @@ impl<R: Runtime> Node<R> {
             pending: self.0.pending.slots(),
             hub_inbox: self.0.watch_hubs.longest_inbox(),
         }
+    }
+
+    /// Asks the core and the watch hubs to measure their collections after their next turn. That visits the whole
+    /// state, so only tests do it.
+    pub fn ask_for_sizes(&self) {
+        self.0.size_probe.ask();
+        self.0.watch_hubs.ask_for_sizes();
+    }
+
+    /// The answer to the last [`Node::ask_for_sizes`], once it is complete.
+    pub fn sizes(&self) -> Option<Sizes> {
+        let mut sizes = self.0.size_probe.sizes()?;
+        sizes.extend(self.0.watch_hubs.sizes()?);
+        sizes.insert("pending_requests".into(), self.0.pending.waiting());
+        Some(sizes)
     }
 
     /// Waits until this member serves: it has published its name through the log, and has passed the initial

@@ -156,6 +156,12 @@ impl PendingRequests {
         self.lock().slots.len()
     }
 
+    /// The number of requests that wait now.
+    pub fn waiting(&self) -> usize {
+        let slots = self.lock();
+        slots.slots.len() - slots.free.len()
+    }
+
     /// None if the requests are closed and `if_closed` is not set.
     fn ticket(&self, if_closed: bool) -> Option<Answer> {
         let mut slots = self.lock();

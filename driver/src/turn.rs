@@ -1,9 +1,9 @@
 //! The main loop of a member: each turn gives the waiting inputs to the core and starts the effects that it returns.
 use crate::{
     Runtime, effect_executor::EffectExecutor, mailbox::Mailbox, milestones, pending_requests::Turn,
-    recorder::Recorder, telemetry,
+    recorder::Recorder, size_probe::SizeProbe, telemetry,
 };
-use detcd_core::{Effects, Input, Line, Moment, Replica, Ticket, state::Tally};
+use detcd_core::{Effects, Input, Line, Moment, Replica, Ticket, saved::sizes_of, state::Tally};
 use std::{
     iter, mem,
     sync::Arc,
@@ -24,6 +24,7 @@ pub struct Turns<R: Runtime> {
     wake: Option<Moment>,
     recorder: Option<Box<Recorder>>,
     repeats: bool,
+    size_probe: SizeProbe,
 }
 
 impl<R: Runtime> Turns<R> {
@@ -34,12 +35,25 @@ impl<R: Runtime> Turns<R> {
         inputs_max: usize,
         executor: EffectExecutor<R>,
         recorder: Option<Box<Recorder>>,
+        size_probe: SizeProbe,
     ) -> Turns<R> {
         let (tally, wake) = (replica.tally().clone(), Some(Moment(0)));
         let batch = Vec::new();
         // A recording has no place for additional turns.
         let repeats = recorder.is_none() && executor.rt.repeats_turns();
-        Turns { replica, effects, batch, inbox, inputs_max, executor, tally, wake, recorder, repeats }
+        Turns {
+            replica,
+            effects,
+            batch,
+            inbox,
+            inputs_max,
+            executor,
+            tally,
+            wake,
+            recorder,
+            repeats,
+            size_probe,
+        }
     }
 
     fn take_turn(&mut self, begun: Moment) {
@@ -62,6 +76,7 @@ impl<R: Runtime> Turns<R> {
         if self.repeats {
             self.repeat_turn(begun);
         }
+        self.size_probe.answer(|| sizes_of(&self.replica));
         let steps = self.replica.take_raft_steps();
         if !steps.is_empty() {
             self.executor.rt.raft_stepped(&steps);

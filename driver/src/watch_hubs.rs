@@ -5,9 +5,11 @@ use crate::{
     mailbox::{Mailbox, Refused},
     meters::Meters,
     outbox::Outbox,
+    size_probe::SizeProbe,
 };
 use detcd_core::{
     ClientError, Limits, Moment, Rng, StateUpdate,
+    saved::Sizes,
     watch::{Census, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId},
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -29,12 +31,15 @@ pub(crate) enum HubMessage {
         require_leader: bool,
         outbox: Outbox,
     },
+    /// Causes a turn, after which the hub answers its probe.
+    Measure,
 }
 
 /// All hubs of a member. Each stream belongs to one of them.
 #[derive(Clone)]
 pub struct WatchHubs {
     hubs: Arc<[Mailbox<HubMessage>]>,
+    size_probes: Arc<[SizeProbe]>,
     streams: Arc<AtomicU64>,
     /// Maximum number of event replies that wait for one client.
     replies_max: usize,
@@ -59,7 +64,18 @@ impl WatchHubs {
         };
         let turns: Vec<HubTurns<R>> = std::iter::repeat_with(make).take(limits.watch_hubs).collect();
         let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
-        (WatchHubs { hubs, streams: Arc::default(), replies_max, limits, meters: meters.clone() }, turns)
+        let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
+        (
+            WatchHubs {
+                hubs,
+                size_probes,
+                streams: Arc::default(),
+                replies_max,
+                limits,
+                meters: meters.clone(),
+            },
+            turns,
+        )
     }
 
     pub fn publish(&self, update: &Arc<StateUpdate>) {
@@ -71,6 +87,24 @@ impl WatchHubs {
     /// The length of the longest inbox.
     pub fn longest_inbox(&self) -> usize {
         self.hubs.iter().map(Mailbox::len).max().unwrap_or_default()
+    }
+
+    pub fn ask_for_sizes(&self) {
+        for (hub, probe) in self.hubs.iter().zip(self.size_probes.iter()) {
+            probe.ask();
+            hub.push_completion(HubMessage::Measure);
+        }
+    }
+
+    /// The sizes of all hubs, added up. None until each has answered.
+    pub fn sizes(&self) -> Option<Sizes> {
+        let mut sum = Sizes::new();
+        for probe in self.size_probes.iter() {
+            for (name, len) in probe.sizes()? {
+                *sum.entry(name).or_default() += len;
+            }
+        }
+        Some(sum)
     }
 
     /// The hubs handle the messages in their inboxes, then end all streams.
@@ -175,6 +209,7 @@ pub struct HubTurns<R: Runtime> {
     census: Census,
     wake: Option<Moment>,
     repeats: bool,
+    size_probe: SizeProbe,
 }
 
 impl<R: Runtime> HubTurns<R> {
@@ -192,6 +227,7 @@ impl<R: Runtime> HubTurns<R> {
             census: Census::default(),
             wake: None,
             repeats,
+            size_probe: SizeProbe::default(),
         }
     }
 
@@ -204,12 +240,15 @@ impl<R: Runtime> HubTurns<R> {
                     self.outboxes.0.insert(*stream, outbox.clone());
                 }
                 HubMessage::Hub(HubInput::Close { stream }) => self.closed.push(*stream),
-                HubMessage::Hub(_) => {}
+                HubMessage::Hub(_) | HubMessage::Measure => {}
             }
         }
-        let inputs = self.batch.drain(..).map(|message| match message {
-            HubMessage::Open { stream, require_leader, .. } => HubInput::Open { stream, require_leader },
-            HubMessage::Hub(input) => input,
+        let inputs = self.batch.drain(..).filter_map(|message| match message {
+            HubMessage::Open { stream, require_leader, .. } => {
+                Some(HubInput::Open { stream, require_leader })
+            }
+            HubMessage::Hub(input) => Some(input),
+            HubMessage::Measure => None,
         });
         self.wake = self.hub.turn(now, inputs, &mut self.outboxes);
         if self.repeats && self.wake.is_none_or(|wake| wake > now) {
@@ -219,6 +258,10 @@ impl<R: Runtime> HubTurns<R> {
             self.outboxes.0.remove(&stream);
         }
         self.count();
+        self.size_probe.answer(|| {
+            let sizes = self.hub.sizes().chain([("outboxes", self.outboxes.0.len())]);
+            sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
+        });
     }
 
     fn count(&mut self) {

@@ -71,7 +71,11 @@ impl Deadlines {
     /// The lease was revoked.
     pub fn remove(&mut self, lease: i64) {
         self.ends.remove(&lease);
-        self.expiries.remove(lease);
+        if self.bugs.has(SeededBug::RevokedLeaseKeepsDeadline) {
+            self.expiries.unqueue(lease);
+        } else {
+            self.expiries.remove(lease);
+        }
         self.checkpoints.remove(lease);
         self.checkpointing.remove(&lease);
     }

@@ -24,6 +24,13 @@ impl Schedule {
         }
     }
 
+    /// For `SeededBug::RevokedLeaseKeepsDeadline`: the lease is never due again, and its moment stays.
+    pub fn unqueue(&mut self, lease: i64) {
+        if let Some(&at) = self.queued.get(&lease) {
+            self.queue.remove(&(at, lease));
+        }
+    }
+
     pub fn first(&self) -> Option<(Moment, i64)> {
         self.queue.first().copied()
     }

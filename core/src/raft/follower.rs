@@ -42,8 +42,12 @@ impl Raft {
         match &self.role {
             Role::Leader(_) => return false,
             Role::Follower(_) => {
+                let (due, is_known) = (self.election_due, self.leader.is_some());
                 self.set_leader(Some(leader));
                 self.restart_election_timer(now);
+                if self.bugs.has(SeededBug::ElectionTimerNotPostponed) && is_known && self.settings.pre_vote {
+                    self.election_due = due;
+                }
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.become_follower(now, self.ballot.term, Some(leader));

@@ -167,7 +167,9 @@ impl Raft {
         progress.active = true;
         if m.reject && !self.bugs.has(SeededBug::NackAsAck) {
             // A hint without a term lies below that member's base.
-            let try_at = if m.log_term > 0 {
+            let try_at = if self.bugs.has(SeededBug::BacksOffOneEntry) {
+                m.index
+            } else if m.log_term > 0 {
                 self.log.last_possible_match(m.reject_hint, m.log_term).0
             } else {
                 m.reject_hint

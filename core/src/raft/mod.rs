@@ -568,8 +568,9 @@ impl Raft {
 
     fn restart_election_timer(&mut self, now: Moment) {
         self.heard = now;
-        self.election_due =
-            now + self.rng.span(self.settings.election_timeout, self.settings.election_timeout);
+        let timeout = self.settings.election_timeout;
+        let mut copy = self.bugs.has(SeededBug::ElectionTimeoutDrawnOnce).then(|| self.rng.clone());
+        self.election_due = now + copy.as_mut().unwrap_or(&mut self.rng).span(timeout, timeout);
     }
 
     fn may_campaign(&self) -> bool {

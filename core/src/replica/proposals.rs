@@ -137,12 +137,25 @@ impl Proposals {
 
     /// Removes one request that arrived at `limit` or earlier.
     pub fn expired(&mut self, limit: Moment) -> Option<Waiting> {
+        let id = self.next_expired(limit)?;
+        self.waiting.remove(&id)
+    }
+
+    /// For `SeededBug::TimedOutRequestStays`: a client's request that may be in a log goes on waiting for its entry.
+    pub fn expired_and_kept(&mut self, limit: Moment) -> Option<Waiting> {
+        let id = self.next_expired(limit)?;
+        match self.waiting.get(&id)? {
+            kept @ Waiting { waiter: Waiter::Client(_), is_unsent: false, .. } => Some(kept.clone()),
+            _ => self.waiting.remove(&id),
+        }
+    }
+
+    fn next_expired(&mut self, limit: Moment) -> Option<u64> {
         // Mostly not even the first arrival has timed out, whether it still waits or not.
         if self.arrivals.front()?.0 > limit || self.oldest()? > limit {
             return None;
         }
-        let (_, id) = self.arrivals.pop_front()?;
-        self.waiting.remove(&id)
+        self.arrivals.pop_front().map(|(_, id)| id)
     }
 }
 
@@ -160,9 +173,10 @@ crate::saved::saved!(struct Waiting { waiter, since, is_unsent });
 impl Saved for Proposals {
     fn save(&self, to: &mut Writer<'_>) {
         let Proposals { waiting, arrivals, unsent, held, held_bytes } = self;
-        waiting.save(to);
-        arrivals.save(to);
-        for requests in [unsent, held] {
+        to.field("waiting", waiting);
+        to.field("arrivals", arrivals);
+        for (name, requests) in [("unsent", unsent), ("held", held)] {
+            to.length_of(name, requests.len());
             to.number(requests.len() as u64);
             for (id, request) in requests {
                 id.save(to);

@@ -153,7 +153,10 @@ impl Replica {
 
     pub(super) fn expire_proposals(&mut self, now: Moment) {
         let Some(limit) = self.timed_out_since(now) else { return };
-        while let Some(waiting) = self.proposals.expired(limit) {
+        let keeps = self.config.bugs.has(SeededBug::TimedOutRequestStays);
+        while let Some(waiting) =
+            if keeps { self.proposals.expired_and_kept(limit) } else { self.proposals.expired(limit) }
+        {
             // etcd's Raft takes no proposal without a leader, and the client gets the bare context error.
             let error =
                 if waiting.is_unsent { ClientError::DeadlineExceeded } else { self.why_late(waiting.since) };

@@ -51,45 +51,45 @@ impl Saved for Replica {
             is_halted,
             is_replaying,
         } = self;
-        config.save(to);
-        raft.save(to);
-        state.save(to);
-        persist.save(to);
-        checkpoints.save(to);
-        install.save(to);
-        space.save(to);
-        compactor.save(to);
-        is_founding.save(to);
-        proposals.save(to);
-        reads.save(to);
-        request_ids.save(to);
-        read_ids.save(to);
-        lease_ids.save(to);
-        linked.save(to);
-        applied.save(to);
-        applied_term.save(to);
-        leader.save(to);
-        elected.save(to);
-        publish.save(to);
-        transfer.save(to);
-        reconfig.save(to);
-        deadlines.save(to);
-        parked.save(to);
+        to.field("config", config);
+        to.field("raft", raft);
+        to.field("state", state);
+        to.field("persist", persist);
+        to.field("checkpoints", checkpoints);
+        to.field("install", install);
+        to.field("space", space);
+        to.field("compactor", compactor);
+        to.field("is_founding", is_founding);
+        to.field("proposals", proposals);
+        to.field("reads", reads);
+        to.field("request_ids", request_ids);
+        to.field("read_ids", read_ids);
+        to.field("lease_ids", lease_ids);
+        to.field("linked", linked);
+        to.field("applied", applied);
+        to.field("applied_term", applied_term);
+        to.field("leader", leader);
+        to.field("elected", elected);
+        to.field("publish", publish);
+        to.field("transfer", transfer);
+        to.field("reconfig", reconfig);
+        to.field("deadlines", deadlines);
+        to.field("parked", parked);
         let compactions = compactions.iter().map(|(bound, ticket, outcome)| match outcome {
             Ok(Reply::Compaction(response)) => (*bound, *ticket, *response),
             _ => unreachable!("only compactions that were applied wait for their records to go"),
         });
-        compactions.collect::<Vec<_>>().save(to);
-        compaction_due.save(to);
-        is_disk_full.save(to);
-        is_dirty.save(to);
-        has_jumped.save(to);
-        is_behind.save(to);
-        is_halted.save(to);
-        is_replaying.save(to);
-        compaction_left.save(to);
+        to.field("compactions", &compactions.collect::<Vec<_>>());
+        to.field("compaction_due", compaction_due);
+        to.field("is_disk_full", is_disk_full);
+        to.field("is_dirty", is_dirty);
+        to.field("has_jumped", has_jumped);
+        to.field("is_behind", is_behind);
+        to.field("is_halted", is_halted);
+        to.field("is_replaying", is_replaying);
+        to.field("compaction_left", compaction_left);
         update.as_ref().map(|update| update.raft_status).save(to);
-        first_election.save(to);
+        to.field("first_election", first_election);
     }
 
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {

@@ -11,10 +11,12 @@ mod hidden;
 mod inputs;
 mod messages;
 mod settings;
+mod sizes;
 mod values;
 
 pub use effects::{name_of_effect, sum_of_effect};
 pub use hidden::Hider;
+pub use sizes::{Sizes, sizes_of};
 
 use crate::varint;
 use alloc::vec::Vec;
@@ -70,6 +72,8 @@ pub struct Writer<'a> {
     values: Values<'a>,
     /// Large values are represented by their lengths: they may be on the disk, and a sum must not read them all.
     is_for_sum: bool,
+    /// Only for [`sizes_of`].
+    measurement: Option<alloc::boxed::Box<sizes::Measurement>>,
 }
 
 impl<'a> Writer<'a> {
@@ -160,6 +164,9 @@ impl<'a> Writer<'a> {
     }
 
     fn message(&mut self, message: &impl detcd_proto::Message, schema: &'static Schema) {
+        if self.measurement.is_some() {
+            return;
+        }
         self.number(message.encoded_len() as u64);
         let start = self.bytes.len();
         message.encode(&mut self.bytes).expect("a Vec grows as needed");
@@ -244,8 +251,8 @@ macro_rules! saved {
         impl $crate::saved::Saved for $name {
             fn save(&self, to: &mut $crate::saved::Writer<'_>) {
                 let $name { $($field,)* $($($rest: _,)*)? $($($new,)*)* } = self;
-                $($crate::saved::Saved::save($field, to);)*
-                $($($crate::saved::Saved::save($new, to);)*)*
+                $(to.field(stringify!($field), $field);)*
+                $($(to.field(stringify!($new), $new);)*)*
             }
             fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::Damaged> {
                 $(let $field = $crate::saved::Saved::load(from)?;)*
@@ -272,7 +279,7 @@ macro_rules! saved {
                 match self {
                     $($name::$variant { $($field: $value),* } => {
                         to.byte($number);
-                        $($crate::saved::Saved::save($value, to);)*
+                        $(to.field(stringify!($value), $value);)*
                     })*
                 }
             }

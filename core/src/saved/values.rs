@@ -151,7 +151,7 @@ impl<T: Saved + Copy + Default, const N: usize> Saved for [T; N] {
 }
 
 pub(crate) fn save_list<'t, T: Saved + 't>(items: impl ExactSizeIterator<Item = &'t T>, to: &mut Writer<'_>) {
-    to.number(items.len() as u64);
+    to.list(items.len());
     for item in items {
         item.save(to);
         to.item_ended();
@@ -183,7 +183,7 @@ lists! {
 
 impl<K: Saved + Ord, V: Saved> Saved for BTreeMap<K, V> {
     fn save(&self, to: &mut Writer<'_>) {
-        to.number(self.len() as u64);
+        to.list(self.len());
         for (key, value) in self {
             key.save(to);
             value.save(to);
@@ -197,7 +197,7 @@ impl<K: Saved + Ord, V: Saved> Saved for BTreeMap<K, V> {
 
 impl<K: Key + Saved, V: Counted + Saved> Saved for Tree<K, V> {
     fn save(&self, to: &mut Writer<'_>) {
-        to.number(self.len() as u64);
+        to.list(self.len());
         for (key, value) in self.iter() {
             key.save(to);
             value.save(to);

@@ -36,12 +36,13 @@ impl Saved for Record {
 /// The history by key follows from that by revision.
 impl Saved for Keyspace {
     fn save(&self, to: &mut Writer<'_>) {
-        let Keyspace { history: _, log, revision, compacted, bytes, compactions, bugs } = self;
-        log.save(to);
+        let Keyspace { history, log, revision, compacted, bytes, compactions, bugs } = self;
+        to.length_of("history", history.len());
+        to.field("log", log);
         revision.save(to);
         compacted.save(to);
         bytes.save(to);
-        compactions.save(to);
+        to.field("compactions", compactions);
         bugs.save(to);
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {

@@ -107,6 +107,26 @@ impl Hub {
         Census { streams: self.streams.len(), watchers: self.watchers, slow: self.slow }
     }
 
+    /// The lengths of all collections and the counts of watchers, by name. All are 0 once every stream is closed.
+    pub fn sizes(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        // Names every field, so that a new one does not compile before it is measured or left out here.
+        let Hub {
+            streams,
+            index,
+            lagging,
+            watchers,
+            slow,
+            latest: _,
+            last_served: _,
+            config: _,
+            progress_at: _,
+            leaderless_since: _,
+        } = self;
+        [("streams", streams.len()), ("lagging", lagging.len()), ("watchers", *watchers), ("slow", *slow)]
+            .into_iter()
+            .chain(index.sizes())
+    }
+
     /// Handles the inputs, serves some slow watchers, and returns when to run next.
     pub fn turn(
         &mut self,
@@ -425,6 +445,9 @@ impl Hub {
         self.lagging.remove(&stream_id);
         for (id, watcher) in &stream.watchers {
             self.forget((stream_id, *id), watcher);
+            if self.config.bugs.has(SeededBug::ClosedStreamStaysIndexed) {
+                self.index.insert(&watcher.range, (stream_id, *id));
+            }
         }
     }
 

@@ -99,6 +99,17 @@ impl Index {
         }
     }
 
+    /// The lengths of all collections, by name.
+    pub fn sizes(&self) -> [(&'static str, usize); 4] {
+        let Index { keys, prefixes, prefix_lengths, intervals } = self;
+        [
+            ("index.keys", keys.len()),
+            ("index.prefixes", prefixes.len()),
+            ("index.prefix_lengths", prefix_lengths.len()),
+            ("index.intervals", intervals.len()),
+        ]
+    }
+
     /// Appends every watcher whose range contains the key of the change, with the position of the change.
     pub fn watching(&self, bugs: SeededBugs, key: &[u8], change: usize, into: &mut Vec<(WatcherId, usize)>) {
         if let Some(watchers) = self.keys.get(key) {

@@ -85,14 +85,21 @@ impl<R: Runtime> Installer<R> {
         }
         let SnapshotMetadata { conf_state, index, term } = snapshot;
         let wanted = LogPosition { index, term, conf_state };
-        let said = |error: io::Error| error.to_string();
-        if log_position == wanted {
-            self.adopt(number, received, &view, &log_position).await.map_err(said)?;
-            return Ok(Some(Restored { view, log_position, bytes: received.bytes }));
+        let saved = if log_position == wanted {
+            self.adopt(number, received, &view, &wanted).await.map(|()| Some(received.bytes))
+        } else {
+            // etcd's file may lack the log position or the members of that time. Write it anew with both.
+            let image = self.writer.write(view.clone(), &wanted).await;
+            image.map(|image| image.map(|image| image.sums.image_len()))
+        };
+        match saved {
+            Ok(bytes) => Ok(bytes.map(|bytes| Restored { view, log_position: wanted, bytes })),
+            Err(error) => {
+                // The disk may be full, and the next attempt needs the space.
+                self.writer.remove_failed(&wanted).await;
+                Err(error.to_string())
+            }
         }
-        // etcd's file may lack the log position or the members of that time. Write it anew with both.
-        let image = self.writer.write(view.clone(), &wanted).await.map_err(said)?;
-        Ok(image.map(|image| Restored { view, log_position: wanted, bytes: image.sums.image_len() }))
     }
 
     async fn load(&self, number: u64, received: &ReceivedSnapshot) -> Result<(View, LogPosition), String> {

@@ -1,9 +1,11 @@
 //! The checks of a run. They observe the world, and report violations.
 pub mod checkers;
 pub mod invariants;
+pub mod leaks;
 pub mod pace;
 pub mod probes;
 pub(crate) mod quoted;
+pub mod recovery;
 pub mod reference;
 pub mod spec;
 pub mod verdict;

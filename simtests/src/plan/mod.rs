@@ -4,6 +4,7 @@ pub mod auto_compaction;
 pub mod branch;
 pub mod burst;
 pub mod clients;
+pub mod crowd;
 mod draw;
 pub mod faults;
 pub mod keys;
@@ -21,6 +22,7 @@ use self::{
     branch::Branches,
     burst::Burst,
     clients::{ClientSettings, Contest},
+    crowd::Crowd,
     faults::{Fault, FaultKind, PermanentFailures, TriggeredFault},
     membership::PlannedChange,
     mix::Mix,
@@ -94,6 +96,11 @@ pub struct Plan {
     pub checks_raft_spec: bool,
     #[serde(default)]
     pub branches: Branches,
+    /// Watchers close the streams that they leave, and the run ends with a check for leaks.
+    #[serde(default)]
+    pub checks_leaks: bool,
+    #[serde(default)]
+    pub crowd: Option<Crowd>,
 }
 
 impl Plan {
@@ -182,6 +189,12 @@ impl fmt::Display for Plan {
         }
         if self.burst.requests > 0 {
             writeln!(f, "burst     {}", self.burst)?;
+        }
+        if let Some(crowd) = self.crowd {
+            writeln!(f, "crowd     {crowd}")?;
+        }
+        if self.checks_leaks {
+            writeln!(f, "leaks     are looked for at the end")?;
         }
         for branch in self.branches.iter() {
             let aims = if branch.aims { ", and faults that wait for something in flight" } else { "" };

@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 21] = [
+pub const SETTINGS: [Setting; 23] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -79,6 +79,8 @@ pub const SETTINGS: [Setting; 21] = [
     setting("a comparison with the reference model", |plan| plan.has_model = false),
     setting("a comparison with Raft's specification", |plan| plan.checks_raft_spec = false),
     setting("a client that tries requests without the right", |plan| plan.has_intruder = false),
+    setting("a check for leaks", |plan| plan.checks_leaks = false),
+    setting("a crowd of writers", |plan| plan.crowd = None),
 ];
 
 /// Everything that can be left out of a plan.

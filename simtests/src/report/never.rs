@@ -152,11 +152,19 @@ const DAMAGE: [&str; 32] = [
 ];
 
 /// Counters of probes that any thousand seeds must reach.
-pub const SEEN: [&str; 142] = [
+pub const SEEN: [&str; 150] = [
+    "crowd: a leader is left with a long tail",
+    "crowd: many writers during a compaction",
+    "judged: campaigns",
     "judged: early promotion refused",
+    "judged: first leader after healing",
+    "judged: leaks after timeouts",
+    "judged: members for leaks",
     "judged: read indexes",
     "judged: reads by their confirmations",
     "judged: refused membership changes",
+    "judged: searches for a matching entry",
+    "judged: searches for a matching entry far back",
     "judged: unsafe addition refused",
     "judged: unsafe removal refused",
     "reform: addition asked while voters are missing",

@@ -3,6 +3,7 @@
 use crate::{
     run::harness::Harness,
     world::client::{
+        crowd::CrowdClient,
         intruder::Intruder,
         lease_keeper::LeaseKeeper,
         lock_client::LockClient,
@@ -17,7 +18,7 @@ use crate::{
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 12] = [
+const ACTORS: [fn(&Harness); 13] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -30,10 +31,12 @@ const ACTORS: [fn(&Harness); 12] = [
     collect_for_model,
     lease_keepers,
     intruder,
+    crowd,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
 pub const FIRST_LOCK_CLIENT: u32 = 500;
+const CROWD: u32 = 560;
 const FIRST_LEASE_KEEPER: u32 = 590;
 const STATUS_POLLER: u32 = 597;
 const OPERATOR: u32 = 598;
@@ -103,7 +106,8 @@ fn watchers(harness: &Harness) {
     for group in harness.watch_histories.chunk_by(|_, next| next.options().joins) {
         let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
         let (cluster, observers) = (harness.cluster.clone(), harness.observers(harness.leases.clone()));
-        let watcher = Watcher { number, cluster, observers, rng, histories: group.to_vec() };
+        let closes_streams = harness.plan.checks_leaks;
+        let watcher = Watcher { number, cluster, observers, rng, histories: group.to_vec(), closes_streams };
         number += group.len();
         harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
     }
@@ -140,5 +144,12 @@ fn lease_keepers(harness: &Harness) {
     for number in (FIRST_LEASE_KEEPER..).take(harness.plan.lease_keepers as usize) {
         let keeper = LeaseKeeper { client: harness.client(number) };
         harness.cluster.handle().spawn(keeper.work(harness.clients_stop.reader()));
+    }
+}
+
+fn crowd(harness: &Harness) {
+    if let Some(crowd) = harness.plan.crowd {
+        let client = CrowdClient { client: harness.client(CROWD), crowd, keys: harness.plan.keys };
+        harness.cluster.handle().spawn(client.work());
     }
 }

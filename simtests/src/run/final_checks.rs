@@ -3,6 +3,7 @@
 use super::{actors::FIRST_WATCHER, harness::Harness, model_origin};
 use crate::{
     check::checkers::{self, watches},
+    check::leaks::Leaks,
     check::pace::{self, Pace},
     check::verdict::Verdict,
     plan::{auto_compaction::AutoCompaction, faults::FinalFault, keys},
@@ -20,7 +21,7 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 15] = [
+const CHECKS: [Check; 16] = [
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
     |run| Box::pin(members_can_change(run)),
@@ -36,6 +37,8 @@ const CHECKS: [Check; 15] = [
     |run| Box::pin(ready(named("turns", run.lock_grants.granted(&run.revisions.records())))),
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
+    // Last, because it ends the watchers and steps the clocks.
+    |run| Box::pin(nothing_leaks(run)),
 ];
 
 fn named(rule: &'static str, broken: Option<String>) -> Option<Finding> {
@@ -299,4 +302,15 @@ async fn watchers_heard_everything(run: &FinalChecks<'_>) -> Option<Finding> {
 
 async fn compactions_end(run: &FinalChecks<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
+}
+
+async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {
+    let plan = &run.plan;
+    // Without triggers, some faults begin after everything has healed.
+    if !plan.checks_leaks || plan.faults.iter().any(|fault| fault.at_ns >= plan.storm_ns) {
+        return None;
+    }
+    run.observers_stop.set(true);
+    let patience_ns = 24 * plan.settings.election.as_nanos() + 9_000_000_000;
+    named("leak", Leaks::new(&run.cluster, &run.written_logs, &run.folders).check(patience_ns).await)
 }

@@ -4,6 +4,7 @@ use crate::{
         Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
         ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes, watches::NoBrokenWatch,
     },
+    check::leaks::Folders,
     check::pace::{CLIENT_LINK, Traffic},
     check::probes::ClientProbes,
     plan::{Plan, clients::ClientSettings},
@@ -44,6 +45,7 @@ pub struct Harness {
     /// Set while the outcome of a membership change is not known.
     pub membership_unsure: Flag,
     pub traffic: Traffic,
+    pub folders: Folders,
 }
 
 impl Harness {
@@ -89,6 +91,7 @@ impl Harness {
             observers_stop: Flag::default(),
             membership_unsure: Flag::default(),
             traffic: Traffic::default(),
+            folders: Folders::default(),
         }
     }
 

@@ -22,6 +22,7 @@ use crate::{
         NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
     },
     check::probes::Probes,
+    check::recovery::{ElectionPace, ProbePace},
     check::spec::{self, RaftSpec},
     plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
@@ -278,6 +279,11 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     if plan.flips_bits() {
         world.add_observer(NoForgetfulVote::default());
+    }
+    world.add_observer(ProbePace::default());
+    world.add_observer(ElectionPace::new(plan));
+    if plan.checks_leaks {
+        world.add_observer(harness.folders.clone());
     }
     if let Some(initial_data) = initial_data {
         initial_data.write(world);

@@ -91,14 +91,19 @@ impl WrittenLogs {
         self.past.values()
     }
 
-    /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
-    /// which [`same_everywhere`] must have found equal.
-    pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {
+    /// The state that `log` makes.
+    pub fn replay(&self, cluster: &Cluster, log: &Log) -> State {
         let (mut state, from) = self.first_state(cluster);
         for (_, entry) in log.range(from..) {
             state.apply(entry, &mut Vec::new());
         }
-        let view = state.view();
+        state
+    }
+
+    /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
+    /// which [`same_everywhere`] must have found equal.
+    pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {
+        let view = self.replay(cluster, log).view();
         let applied = log.len() as u64;
         let mut updates = cluster.updates();
         let (slot, update) = updates.find(|(_, update)| update.raft_status.applied == applied)?;

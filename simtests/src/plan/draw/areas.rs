@@ -66,6 +66,7 @@ pub fn adapt(plan: &mut Plan) {
 
 /// Adds the faults, clients and checks that only the default profile has. Each draws from a generator of its own.
 pub fn complete(plan: &mut Plan) {
-    const PARTS: &[fn(&mut Plan)] = &[super::unsafe_changes::add, super::intruder::add, super::flips::add];
+    const PARTS: &[fn(&mut Plan)] =
+        &[super::unsafe_changes::add, super::intruder::add, super::flips::add, super::leaks::add];
     PARTS.iter().for_each(|add| add(plan));
 }

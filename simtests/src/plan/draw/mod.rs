@@ -7,6 +7,7 @@ mod flips;
 mod in_flight;
 mod intruder;
 mod kinds;
+mod leaks;
 mod limits;
 mod permanent;
 mod profiles;

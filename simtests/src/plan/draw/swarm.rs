@@ -54,6 +54,8 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         burst: Burst::default(),
         checks_raft_spec: false,
         branches: Branches::NONE,
+        checks_leaks: false,
+        crowd: None,
     };
     if profile == Profile::All {
         size::shorten(&mut plan);

@@ -1,6 +1,7 @@
 //! Clients of members. They time out, and go to another member after a failure. Every request and response is recorded.
 mod api;
 pub mod auth_call;
+pub mod crowd;
 pub mod events;
 mod history;
 pub mod intruder;

@@ -1,10 +1,14 @@
 //! A watching client. When its stream breaks, it goes on at another member from the next revision.
+mod closing;
 mod history;
 mod stream_watch;
 
 pub use history::{Stream, WatchHistory};
 
-use self::stream_watch::{Disposition, StreamWatch};
+use self::{
+    closing::Closer,
+    stream_watch::{Disposition, StreamWatch},
+};
 use super::{
     events::{ClientEvent, ClientObservers},
     texts,
@@ -33,6 +37,8 @@ pub struct Watcher {
     pub observers: ClientObservers,
     pub rng: Rng,
     pub histories: Vec<WatchHistory>,
+    /// The member learns that the client has left a stream. Otherwise it serves the stream until it ends itself.
+    pub closes_streams: bool,
 }
 
 impl Watcher {
@@ -84,53 +90,63 @@ impl Watcher {
         let pause = self.rng.between(5_000_000, 100_000_000);
         // The first progress request may come together with the watches, while they catch up.
         let mut rest = if self.rng.coin() { 0 } else { pause };
-        handle.spawn_on(member, "watch-ask", async move {
-            let mut sent = Ok(());
-            for create in creates {
-                sent = sent.and(requests.send(create).await);
-                if begins_slowly {
-                    sender_handle.sleep(100_000).await;
-                }
-            }
-            while sent.is_ok() && asks_progress {
-                sender_handle.sleep(rest).await;
-                rest = pause;
-                sent = requests.send(progress()).await;
-            }
-            if sent == Err(ClientError::TooManyRequests) {
-                rejected.set(true);
-            }
-        });
-        let (watcher, watches) = (self.number, self.histories.len());
-        let reading = self.histories.first().map_or(Reading::AtOnce, |history| history.options().reading);
-        let started = handle.spawn_on(member, "watch", async move {
-            let _kept_requests = kept_requests;
-            let (mut last_arrival, mut taken) = (0, 0);
-            while let Ok(reply) = replies.next().await {
-                taken += 1;
-                let mut rest = reading.pause_ns(taken);
-                // The pause is taken in pieces, because slow readers speed up once everything has healed.
-                while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
-                    let piece = rest.min(REST_PIECE_NS);
-                    cluster.handle().sleep(piece).await;
-                    rest -= piece;
-                    if rest == 0 {
-                        cluster.handle().enter(|world| world.count("client: slow reader"));
+        let closer = Closer::new(self.closes_streams);
+        let (asks_until, reads_until) = (closer.closed(), closer.closed());
+        handle.spawn_on(
+            member,
+            "watch-ask",
+            asks_until.run(async move {
+                let mut sent = Ok(());
+                for create in creates {
+                    sent = sent.and(requests.send(create).await);
+                    if begins_slowly {
+                        sender_handle.sleep(100_000).await;
                     }
                 }
-                let waiting = replies.waiting();
-                observers.report(ClientEvent::StreamRead { watcher, watches, waiting }, &cluster);
-                let line = sent.clone();
-                cluster.handle().enter(|world| {
-                    let arrival = (world.now() + link.draw(&mut rng)).max(last_arrival + 1);
-                    last_arrival = arrival;
-                    world.after(arrival - world.now(), move |_| {
-                        line.lock().push_back(reply);
+                while sent.is_ok() && asks_progress {
+                    sender_handle.sleep(rest).await;
+                    rest = pause;
+                    sent = requests.send(progress()).await;
+                }
+                if sent == Err(ClientError::TooManyRequests) {
+                    rejected.set(true);
+                }
+            }),
+        );
+        let (watcher, watches) = (self.number, self.histories.len());
+        let reading = self.histories.first().map_or(Reading::AtOnce, |history| history.options().reading);
+        let started = handle.spawn_on(
+            member,
+            "watch",
+            reads_until.run(async move {
+                let _kept_requests = kept_requests;
+                let (mut last_arrival, mut taken) = (0, 0);
+                while let Ok(reply) = replies.next().await {
+                    taken += 1;
+                    let mut rest = reading.pause_ns(taken);
+                    // The pause is taken in pieces, because slow readers speed up once everything has healed.
+                    while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
+                        let piece = rest.min(REST_PIECE_NS);
+                        cluster.handle().sleep(piece).await;
+                        rest -= piece;
+                        if rest == 0 {
+                            cluster.handle().enter(|world| world.count("client: slow reader"));
+                        }
+                    }
+                    let waiting = replies.waiting();
+                    observers.report(ClientEvent::StreamRead { watcher, watches, waiting }, &cluster);
+                    let line = sent.clone();
+                    cluster.handle().enter(|world| {
+                        let arrival = (world.now() + link.draw(&mut rng)).max(last_arrival + 1);
+                        last_arrival = arrival;
+                        world.after(arrival - world.now(), move |_| {
+                            line.lock().push_back(reply);
+                        });
                     });
-                });
-            }
-            Sender::send(ended, ());
-        });
+                }
+                Sender::send(ended, ());
+            }),
+        );
         if !started {
             return;
         }

@@ -1,0 +1,124 @@
+//! How many items each collection of a member may have when it has no clients.
+//!
+//! The member names its collections by the paths of their fields. One that has no rule here must be empty, so a
+//! collection that is added to the core is checked without a change.
+use super::Surplus;
+use crate::world::cluster::Cluster;
+use detcd_core::{Limits, View, saved::Sizes};
+
+/// Collections whose items may wait for a timeout.
+const WITH_TIMEOUT: [&str; 5] = ["proposals.", "reads.", "transfer.", "pending_requests", "compactor.seen"];
+
+/// The head of the next segment waits for the first write to it, and is shorter than this.
+const SEGMENT_HEAD_BYTES: usize = 512;
+
+/// The facts that bound the collections of one member.
+#[derive(Default)]
+pub struct Bounds<'a> {
+    /// The sizes of the replicated state after a fresh start from the log. None if the log is not known.
+    fresh: Option<&'a Sizes>,
+    members: usize,
+    removed: usize,
+    /// Members that do not run or hear nothing.
+    absent: usize,
+    machines: usize,
+    leases: usize,
+    window: usize,
+    limits: Limits,
+}
+
+impl<'a> Bounds<'a> {
+    pub fn of(cluster: &Cluster, view: &View, fresh: Option<&'a Sizes>) -> Bounds<'a> {
+        let (settings, members) = (cluster.settings(), view.members.len());
+        Bounds {
+            fresh,
+            members,
+            removed: view.removed.len(),
+            absent: members.saturating_sub(cluster.updates().count()),
+            machines: cluster.len(),
+            leases: view.leases.len(),
+            window: settings.max_inflight_messages,
+            limits: settings.limits,
+        }
+    }
+
+    pub(super) fn surplus(&self, sizes: &Sizes) -> Vec<Surplus> {
+        let surplus = |(name, &len): (&String, &usize)| {
+            let most = self.most(name, sizes).filter(|&most| len > most)?;
+            let text = format!("{name} at a length of {len}, and {most} is enough");
+            let has_timeout = WITH_TIMEOUT.iter().any(|start| name.starts_with(start));
+            Some(Surplus { name: name.clone(), text, has_timeout })
+        };
+        sizes.iter().filter_map(surplus).collect()
+    }
+
+    /// The most items that a collection may have. None if it is not judged.
+    fn most(&self, name: &str, sizes: &Sizes) -> Option<usize> {
+        let len = |name: &str| sizes.get(name).copied().unwrap_or(0);
+        let is_under = |start: &str| name.starts_with(start);
+        let is_compacting = len("state.store.keyspace.compactions.pending") > 0;
+        Some(match name {
+            // Settings and counters do not grow.
+            _ if is_under("config.") || is_under("state.tally.") => return None,
+            "deadlines.limits" | "persist.metadata" | "state.members.earlier_limits" => return None,
+            // A compaction has checkers of its own, and may take long.
+            _ if is_compacting && (name == "compactions" || is_under("state.store.")) => return None,
+            "state.store.keyspace.compactions.hashes" => self.limits.compaction_hashes,
+            _ if is_under("state.") => self.fresh?.get(&name["state.".len()..]).copied().unwrap_or(0),
+            // Entries leave the memory with the next checkpoint, and snapshots under way delay that.
+            "raft.log.slots" => return None,
+            "raft.log.conf_changes" => len("raft.log.slots"),
+            _ if is_under("raft.membership.") => self.members,
+            "raft.role.leader.progress" => self.members.saturating_sub(1),
+            // A removed member may connect before it learns of its removal.
+            "linked" => self.members.saturating_sub(1) + self.removed,
+            "raft.role.leader.progress.inflight" => self.absent * self.window,
+            "reconfig.told_by" => self.machines,
+            // A membership change has no timeout. The oldest makes room.
+            "reconfig.changes.waiting" | "reconfig.changes.arrivals" => self.limits.member_changes_waiting,
+            "pending_requests" => len("reconfig.changes.waiting") + len("compactions"),
+            _ if is_under("deadlines.") => self.leases,
+            "persist.buffer" => SEGMENT_HEAD_BYTES,
+            "checkpoints.kept" => 2,
+            "compactor.seen" => 1,
+            _ => 0,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sizes(sizes: &[(&str, usize)]) -> Sizes {
+        sizes.iter().map(|&(name, len)| (name.to_owned(), len)).collect()
+    }
+
+    fn names(bounds: &Bounds<'_>, of: &[(&str, usize)]) -> Vec<(String, bool)> {
+        bounds.surplus(&sizes(of)).into_iter().map(|surplus| (surplus.name, surplus.has_timeout)).collect()
+    }
+
+    #[test]
+    fn a_collection_without_a_rule_must_be_empty() {
+        let found = names(&Bounds::default(), &[("new.list", 1), ("proposals.waiting", 2), ("reads.x", 0)]);
+        assert_eq!(found, [("new.list".to_owned(), false), ("proposals.waiting".to_owned(), true)]);
+    }
+
+    #[test]
+    fn the_state_is_no_larger_than_after_a_fresh_start() {
+        let fresh = sizes(&[("store.keyspace.history", 5)]);
+        let bounds = Bounds { fresh: Some(&fresh), ..Bounds::default() };
+        assert_eq!(names(&bounds, &[("state.store.keyspace.history", 5)]), []);
+        assert_eq!(names(&bounds, &[("state.store.keyspace.history", 6)]).len(), 1);
+        let compacting =
+            [("state.store.keyspace.history", 6), ("state.store.keyspace.compactions.pending", 1)];
+        assert_eq!(names(&bounds, &compacting), []);
+    }
+
+    #[test]
+    fn a_leader_knows_only_members_and_leases_that_exist() {
+        let bounds = Bounds { members: 3, leases: 1, ..Bounds::default() };
+        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 2), ("deadlines.ends", 1)]), []);
+        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 3), ("deadlines.ends", 2)]).len(), 2);
+    }
+}

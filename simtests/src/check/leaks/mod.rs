@@ -1,0 +1,178 @@
+//! Leaks: without clients, a member holds no more than a fresh start from the same log, in memory and on its disk.
+//!
+//! Members go on with work of their own, such as comparing hashes, so one sample proves nothing. A collection or a file
+//! has leaked if it is too much in every sample until a deadline. Requests and broken transfers may wait for their
+//! timeouts. The checker then steps the clocks forward, which costs far fewer events than waiting.
+mod collections;
+mod folders;
+
+pub use folders::Folders;
+
+use super::checkers::WrittenLogs;
+use crate::world::cluster::Cluster;
+use collections::Bounds;
+use detcd_core::saved::{Sizes, sizes_of};
+use detcd_runtime_sim::{Event, Slot};
+use std::collections::BTreeMap;
+
+/// A step of the clocks that is longer than any timeout of a member.
+const STEP_NS: u64 = 700_000_000_000;
+/// One timeout can start another: a stream that stalls leaves a part that is kept for a while.
+const STEPS_MAX: usize = 4;
+/// The most collections and files that a failure names.
+const NAMED_MAX: usize = 3;
+
+/// A collection or a file that a member should not have in one sample.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Surplus {
+    name: String,
+    text: String,
+    /// It may stay until a timeout.
+    has_timeout: bool,
+}
+
+/// The surplus that each member had in all its samples.
+#[derive(Default)]
+struct Suspects(BTreeMap<Slot, Vec<Surplus>>);
+
+impl Suspects {
+    fn sampled(&mut self, member: Slot, mut surplus: Vec<Surplus>) {
+        if let Some(known) = self.0.get(&member) {
+            surplus.retain(|found| known.iter().any(|known| known.name == found.name));
+        }
+        self.0.insert(member, surplus);
+    }
+
+    fn is_cleared(&self, member: Slot) -> bool {
+        self.0.get(&member).is_some_and(Vec::is_empty)
+    }
+
+    fn first(&self, has_timeout: bool) -> Option<String> {
+        self.0.iter().find_map(|(member, surplus)| {
+            let of_kind = surplus.iter().filter(|surplus| surplus.has_timeout == has_timeout);
+            let texts: Vec<&str> = of_kind.map(|surplus| surplus.text.as_str()).take(NAMED_MAX).collect();
+            (!texts.is_empty())
+                .then(|| format!("without clients, m{} keeps {}", member + 1, texts.join("; ")))
+        })
+    }
+}
+
+pub struct Leaks<'a> {
+    cluster: &'a Cluster,
+    logs: &'a WrittenLogs,
+    folders: &'a Folders,
+    suspects: Suspects,
+    /// The applied index, and the sizes of the state that the log makes up to there, if the whole log is known.
+    fresh: Option<(u64, Option<Sizes>)>,
+}
+
+impl<'a> Leaks<'a> {
+    pub fn new(cluster: &'a Cluster, logs: &'a WrittenLogs, folders: &'a Folders) -> Leaks<'a> {
+        Leaks { cluster, logs, folders, suspects: Suspects::default(), fresh: None }
+    }
+
+    /// Checks a cluster that has converged and has no clients. Members get `patience_ns` to finish their work.
+    pub async fn check(mut self, patience_ns: u64) -> Option<String> {
+        // A step of the clocks can depose the leader, which drops what only a leader has. So that is judged first.
+        self.sample_while(false, patience_ns).await;
+        if let Some(text) = self.suspects.first(false) {
+            return Some(text);
+        }
+        for step in 1..=STEPS_MAX {
+            self.suspects.first(true)?;
+            self.step_clocks();
+            let heartbeats_ns = 4 * self.cluster.settings().heartbeat.as_nanos();
+            self.sample_while(true, if step < STEPS_MAX { heartbeats_ns } else { patience_ns }).await;
+        }
+        self.suspects.first(true)
+    }
+
+    fn step_clocks(&self) {
+        self.cluster.handle().enter(|world| {
+            world.record(&Event::Harness { line: "all clocks step forward, so that timeouts pass" });
+            world.count("judged: leaks after timeouts");
+            for member in 0..world.len() {
+                world.set_clock(member, |clock, now| clock.step(now, STEP_NS));
+            }
+        });
+    }
+
+    /// Takes samples, less and less often, until no suspect of this kind is left or the time is over.
+    async fn sample_while(&mut self, has_timeout: bool, patience_ns: u64) {
+        let handle = self.cluster.handle();
+        let deadline = handle.now() + patience_ns;
+        for pauses in 0.. {
+            self.sample().await;
+            if self.suspects.first(has_timeout).is_none()
+                || handle.now() >= deadline
+                || self.cluster.has_violation()
+            {
+                return;
+            }
+            handle.sleep(pauses * self.cluster.settings().heartbeat.as_nanos()).await;
+        }
+    }
+
+    async fn sample(&mut self) {
+        let (cluster, living) = (self.cluster, self.cluster.living());
+        self.suspects.0.retain(|&member, _| living.contains(&member) && cluster.node(member).is_some());
+        let members: Vec<Slot> = living.into_iter().filter(|&it| !self.suspects.is_cleared(it)).collect();
+        for (node, _) in members.iter().filter_map(|&member| cluster.node(member)) {
+            node.ask_for_sizes();
+        }
+        // A member takes a turn for each heartbeat. One that has missed it is left out of this sample.
+        cluster.handle().sleep(2 * cluster.settings().heartbeat.as_nanos()).await;
+        self.replay();
+        for member in members {
+            let Some((node, _)) = cluster.node(member) else { continue };
+            let Some(sizes) = node.sizes() else { continue };
+            let fresh = self.fresh.as_ref().and_then(|(_, sizes)| sizes.as_ref());
+            let mut surplus = Bounds::of(cluster, &node.latest().view, fresh).surplus(&sizes);
+            let catchup_entries = node.config().snapshot_catchup_entries;
+            let is_first = !self.suspects.0.contains_key(&member);
+            cluster.handle().enter(|world| {
+                surplus.extend(self.folders.surplus(member, world.disk(member), catchup_entries));
+                if is_first {
+                    world.count("judged: members for leaks");
+                }
+            });
+            self.suspects.sampled(member, surplus);
+        }
+    }
+
+    /// Measures a fresh start, again whenever the log has grown.
+    fn replay(&mut self) {
+        let Some((_, update)) = self.cluster.updates().next() else { return };
+        let applied = update.raft_status.applied;
+        if self.fresh.as_ref().is_none_or(|(known, _)| *known != applied) {
+            let sizes = self.logs.log(self.cluster).map(|log| {
+                let mut state = self.logs.replay(self.cluster, &log);
+                while !state.store.compact_step(usize::MAX) {}
+                sizes_of(&state)
+            });
+            self.fresh = Some((applied, sizes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn surplus(names: &[&str]) -> Vec<Surplus> {
+        let one = |name: &&str| Surplus { name: (*name).into(), text: (*name).into(), has_timeout: false };
+        names.iter().map(one).collect()
+    }
+
+    #[test]
+    fn only_a_surplus_in_every_sample_is_a_leak() {
+        let mut suspects = Suspects::default();
+        assert!(!suspects.is_cleared(1));
+        suspects.sampled(1, surplus(&["a", "b"]));
+        suspects.sampled(1, surplus(&["c", "b"]));
+        assert_eq!(suspects.first(false).as_deref(), Some("without clients, m2 keeps b"));
+        assert_eq!(suspects.first(true), None);
+        suspects.sampled(1, surplus(&["a", "c"]));
+        assert!(suspects.is_cleared(1));
+    }
+}
