@@ -1,5 +1,5 @@
 //! Observers that compare the members' steps with the specification, or record them.
-use super::{CHECKER, Log, Server, Unmet, explain, messages::leaves, next::Next};
+use super::{CHECKER, Server, Unmet, explain, messages::leaves, next::Next, server::EntriesInFiles};
 use crate::{
     check::invariants::LOST_CHECKPOINTS, world::membership_log::MembershipLog, world::shared::Shared,
 };
@@ -18,7 +18,7 @@ const OLDER_STARTS: [&str; 2] = ["store from snapshot instead", "from its beginn
 pub struct RaftSpec {
     servers: BTreeMap<Slot, Server>,
     /// The files of members that start without their checkpoints.
-    abandoned: BTreeMap<Slot, Log>,
+    abandoned: BTreeMap<Slot, EntriesInFiles>,
     membership_log: MembershipLog,
     is_done: bool,
 }
@@ -114,7 +114,7 @@ observer! {
         Wiped { member } => { self.servers.remove(&member); }
         Noted { member, line } if line.contains(LOST_CHECKPOINTS) => {
             if let Some(server) = self.servers.remove(&member) {
-                self.abandoned.insert(member, server.durable.into_files());
+                self.abandoned.insert(member, server.into_files());
             }
         }
         Noted { member, line } if OLDER_STARTS.iter().any(|text| line.contains(text)) => {

@@ -75,10 +75,13 @@ impl Log {
 pub struct Durable {
     pub ballot: Ballot,
     pub log: Log,
-    /// The log that a member had written before it lost its checkpoints. Until the member writes an entry, a restart
-    /// can find the entries after its new log again.
-    pub earlier: Log,
+    /// The entries that a member had written before it lost its checkpoints. Until the member writes an entry, a
+    /// restart can find those after its new log again.
+    pub earlier: EntriesInFiles,
 }
+
+/// Indexes with their terms, if known. An index can have two: it is open whether an interrupted write replaced it.
+pub type EntriesInFiles = BTreeSet<(u64, Option<u64>)>;
 
 impl Durable {
     pub fn write(&mut self, write: &Write) {
@@ -87,7 +90,7 @@ impl Durable {
         }
         if let Some(first) = write.entries.first() {
             self.log.replace(first.index - 1, &write.entries);
-            self.earlier = Log::default();
+            self.earlier.clear();
         }
         if let Some(state) = &write.hard_state {
             let vote = (state.vote != 0).then_some(detcd_core::MemberId(state.vote));
@@ -96,16 +99,10 @@ impl Durable {
     }
 
     pub fn has(&self, entry: &Entry) -> bool {
-        let log = if entry.index > self.log.last_index() { &self.earlier } else { &self.log };
-        log.has(entry.index, entry.term)
-    }
-
-    /// Everything that the files hold.
-    pub fn into_files(self) -> Log {
-        let Durable { mut log, earlier, .. } = self;
-        let known = log.0.len();
-        log.0.extend(earlier.0.into_iter().skip(known));
-        log
+        if entry.index <= self.log.last_index() {
+            return self.log.has(entry.index, entry.term);
+        }
+        [Some(entry.term), None].iter().any(|&term| self.earlier.contains(&(entry.index, term)))
     }
 }
 
@@ -149,7 +146,7 @@ impl Server {
             id,
             role: started.role,
             ballot: started.ballot,
-            durable: Durable { ballot: started.ballot, log: log.clone(), earlier: Log::default() },
+            durable: Durable { ballot: started.ballot, log: log.clone(), earlier: BTreeSet::new() },
             log,
             commit_index: started.commit,
             config: started.conf_state.clone(),
@@ -163,6 +160,15 @@ impl Server {
             restored: None,
             lost_checkpoint: false,
         }
+    }
+
+    /// Everything that the files may hold.
+    pub fn into_files(self) -> EntriesInFiles {
+        let Durable { log, mut earlier, .. } = self.durable;
+        earlier.extend((1..).zip(log.0.iter().map(|entry| entry.term)));
+        let writing = self.writing.iter().flat_map(|write| &write.entries);
+        earlier.extend(writing.map(|entry| (entry.index, Some(entry.term))));
+        earlier
     }
 
     /// Takes over what the member has after a step that was explained.

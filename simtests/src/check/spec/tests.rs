@@ -244,7 +244,7 @@ fn a_member_without_its_checkpoints_finds_its_old_log_at_the_next_start() {
         move |after: &mut Variables| (after.kept, after.entries) = (0, entries)
     };
     let mut trace = Trace::new(3, &[1]);
-    trace.0.durable.earlier = Trace::new(3, &[1, 1, 1]).0.durable.into_files();
+    trace.0.durable.earlier = Trace::new(3, &[1, 1, 1]).0.into_files();
     trace.refuses(Point::Started, restart(&[1, 1, 2]), "each entry was written");
     trace.refuses(Point::Started, restart(&[2, 1, 1]), "each entry was written");
     let mut writer = Trace(trace.0.clone());
