@@ -8,6 +8,8 @@ pub enum Topic {
     Writes,
     /// The last acknowledgement of each follower.
     Acknowledgements,
+    /// The last answer to a heartbeat from each peer.
+    Heartbeats,
     /// Damage to its disk, and its last start.
     Start,
     /// The last membership changes.
@@ -20,7 +22,7 @@ pub enum Topic {
     Traffic,
 }
 
-use Topic::{Acknowledgements, Compaction, Members, Messages, Start, Traffic, Users, Writes};
+use Topic::{Acknowledgements, Compaction, Heartbeats, Members, Messages, Start, Traffic, Users, Writes};
 
 pub struct Rule {
     checker: &'static str,
@@ -52,8 +54,12 @@ const RULES: &[Rule] = &[
     rule("readiness", &[Members], "only a learner that has caught up is promoted"),
     rule("unsafe-change", &[Members], "a member refuses a change that puts the quorum at risk"),
     rule("early-change", &[Members, Messages], "a leader changes the members only after its first commit"),
-    rule("read-index", &[Messages], "a read waits until a majority of voters has confirmed the leader"),
-    rule("check-quorum", &[Messages], "a leader that hears no majority of voters steps down"),
+    rule(
+        "read-index",
+        &[Heartbeats, Members],
+        "a read waits until a majority of voters has confirmed the leader",
+    ),
+    rule("check-quorum", &[Heartbeats, Members], "a leader that hears no majority of voters steps down"),
     rule("addressee", &[Messages], "a member answers only messages that are addressed to it"),
     rule("retention", &[], "automatic compaction keeps what its settings say"),
     rule("compaction", &[Compaction, Start], "a compaction removes its records, and keeps up with writers"),

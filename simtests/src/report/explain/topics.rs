@@ -31,6 +31,7 @@ pub fn clues(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<C
         match topic {
             Topic::Messages | Topic::Writes => {}
             Topic::Acknowledgements => clues.extend(traffic::acknowledgements(recording, before, named)),
+            Topic::Heartbeats => clues.extend(traffic::heartbeats(before, named)),
             Topic::Traffic => clues.extend(traffic::sums(recording, before, named)),
             Topic::Start => {
                 clues.extend(named.blamed.into_iter().flat_map(|member| start(recording, before, member)))

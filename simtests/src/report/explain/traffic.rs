@@ -31,6 +31,26 @@ pub fn acknowledgements(recording: &Recording, before: &[Recorded], named: &Name
     last.into_values().collect()
 }
 
+/// The last answer to a heartbeat that the blamed member has from each peer, and the last leader change.
+pub fn heartbeats(before: &[Recorded], named: &Named) -> Vec<Clue> {
+    let mut last: BTreeMap<Option<Slot>, Clue> = BTreeMap::new();
+    for kept in before {
+        let (peer, text) = match &kept.event {
+            &Event::Deliver { from, to, kind, .. }
+                if named.blamed == Some(to) && kind == MessageType::MsgHeartbeatResp as i32 =>
+            {
+                (Some(from), format!("m{} answers a heartbeat of m{} for the last time", from + 1, to + 1))
+            }
+            Event::Note { member, line } if note(line).starts_with("became leader") => {
+                (None, format!("m{} {}", member + 1, note(line)))
+            }
+            _ => continue,
+        };
+        last.insert(peer, Clue { at: kept.at, weight: CAUSE, text });
+    }
+    last.into_values().collect()
+}
+
 #[derive(Default)]
 struct Sum {
     sent: usize,
