@@ -44,6 +44,7 @@ const RULES: &[Rule] = &[
     rule("turns", &[], "a lock goes to the oldest key that waits for it"),
     rule("fencing", &[], "only the holder of a lock writes under it"),
     rule("auth", &[Users], "a request succeeds exactly if its user's permissions allow it"),
+    rule("access", &[Users], "a member refuses ended tokens, old passwords and calls without the right"),
     rule("status", &[Start, Messages], "a member's term, commit index and revision never fall"),
     rule("same-state", &[Start], "members that applied the same entries show the same data"),
     rule("equal-state", &[Start], "members that applied the same entries show the same data"),
