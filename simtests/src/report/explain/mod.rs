@@ -15,6 +15,7 @@ mod sentence;
 mod text;
 mod topics;
 mod traffic;
+mod users;
 mod words;
 
 pub use text::Detail;

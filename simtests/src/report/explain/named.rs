@@ -18,7 +18,6 @@ pub struct Named {
     /// Indexes in the history.
     pub operations: BTreeSet<usize>,
     pub keys: BTreeSet<Vec<u8>>,
-    pub users: BTreeSet<String>,
     pub files: BTreeSet<String>,
     /// Whether a rule of leases is broken. Their grants and renewals are clues then.
     pub breaks_lease: bool,
@@ -71,8 +70,6 @@ impl Named {
             let word = word.trim_end_matches('.');
             if FILE_ENDINGS.iter().any(|ending| word.contains(ending)) {
                 named.files.insert(word.to_owned());
-            } else if word.len() > "user".len() && word.starts_with("user") && word != "users" {
-                named.users.insert(word.to_owned());
             }
         }
         // Text in quotes may hold any word.

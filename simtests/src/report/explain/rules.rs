@@ -67,6 +67,17 @@ const RULES: &[Rule] = &[
     rule("convergence", &[Traffic, Members], "members agree soon after everything healed"),
     rule("liveness", &[Traffic, Members], "the cluster answers soon after everything healed"),
     rule("pace", &[Traffic], "a healthy cluster is as fast as its links, disks and settings allow"),
+    rule(
+        "recovery-pace",
+        &[Messages],
+        "a cluster finds its leader, and a leader its followers' logs, in few steps",
+    ),
+    rule("leak", &[], "without clients, a member keeps only the items and files that it needs"),
+    rule(
+        "forgetful-vote",
+        &[Start, Messages],
+        "a member votes only for logs with the entries that it acknowledged",
+    ),
     rule("raft-spec", &[Messages], "each step of a member is an action of Raft's specification"),
     rule("one-leader-per-term", &[Messages], "a term has at most one leader"),
     rule("vote-durable", &[Messages, Writes], "a vote is on disk before it is sent"),

@@ -1,16 +1,16 @@
 //! Steps that a kind of violation depends on: entries of the log, a member's last start, the files and users that the
 //! verdict names.
 use super::{
-    clue::{CAUSE, Clue, PROOF, ROOT},
+    clue::{CAUSE, Clue, NEEDED, PROOF, ROOT},
     named::Named,
     phrases::{member_names, note, shortened, with_names},
     rules::{self, Topic},
-    traffic,
+    traffic, users,
 };
-use crate::run::recording::{EntryKind, LoggedEntry, Recording};
+use crate::run::recording::{EntryKind, LoggedEntry, Recording, blame};
 use detcd_proto::raftpb::MessageType;
 use detcd_runtime_sim::{Event, Recorded, Slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of the last entries or events of one kind to show.
 const LAST: usize = 3;
@@ -22,66 +22,73 @@ pub fn clues(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<C
     clues.extend(divergence.map(|found| Clue { at: found.at, weight: ROOT, text: found.text.clone() }));
     clues.extend(lost_entries(recording, before));
     clues.extend(files(before, named));
+    clues.extend(flips(before, named));
+    let subject = blame::entry(recording).map(|entry| Clue { weight: ROOT, ..applied(entry) });
     let topics = rules::topics(&recording.verdict.checker);
     // For a rule of Raft, the request in an entry does not matter.
-    if !topics.iter().any(|topic| matches!(topic, Topic::Messages | Topic::Writes)) {
+    if !topics.iter().any(|topic| matches!(topic, Topic::Messages | Topic::Writes | Topic::Members)) {
         clues.extend(entries(recording, |entry| named.indexes.contains(&entry.index)));
     }
     for topic in topics {
         match topic {
             Topic::Messages | Topic::Writes => {}
             Topic::Acknowledgements => clues.extend(traffic::acknowledgements(recording, before, named)),
-            Topic::Heartbeats => clues.extend(traffic::heartbeats(before, named)),
+            Topic::Heartbeats => clues.extend(traffic::heartbeats(recording, before, named)),
             Topic::Traffic => clues.extend(traffic::sums(recording, before, named)),
             Topic::Start => {
                 clues.extend(named.blamed.into_iter().flat_map(|member| start(recording, before, member)))
             }
             Topic::Members => clues.extend(membership(recording, before)),
-            Topic::Users => clues.extend(users(recording, named)),
+            Topic::Users => clues.extend(users::clues(recording, named)),
             Topic::Compaction => {
                 clues.extend(entries(recording, |entry| entry.kind == EntryKind::Compaction).take(1))
             }
         }
     }
-    clues
+    clues.splice(..0, subject);
+    // An event can belong to several topics.
+    let (names, mut known) = (member_names(recording), BTreeSet::new());
+    clues.retain(|clue| known.insert((clue.at, clue.text.clone())));
+    clues.into_iter().map(|clue| Clue { text: with_names(&clue.text, &names), ..clue }).collect()
+}
+
+pub fn applied(entry: &LoggedEntry) -> Clue {
+    Clue { at: entry.at, weight: CAUSE, text: format!("{} is applied", entry.text) }
+}
+
+/// The last bit that flipped in a file of the blamed member.
+fn flips(before: &[Recorded], named: &Named) -> Option<Clue> {
+    let start = format!("m{}: bit ", named.blamed? + 1);
+    before.iter().rev().find_map(|kept| match &kept.event {
+        Event::Harness { line } if line.starts_with(&start) => {
+            Some(Clue { at: kept.at, weight: NEEDED, text: line.clone() })
+        }
+        _ => None,
+    })
 }
 
 /// The last entries of a kind that were applied before the violation, the newest first.
-fn entries(recording: &Recording, is_meant: impl Fn(&LoggedEntry) -> bool) -> impl Iterator<Item = Clue> {
-    let applied =
-        recording.log.iter().rev().filter(move |entry| entry.at <= recording.verdict.at && is_meant(entry));
-    applied.take(LAST).map(|entry| Clue {
-        at: entry.at,
-        weight: CAUSE,
-        text: format!("{} is applied", entry.text),
-    })
+pub fn entries(recording: &Recording, is_meant: impl Fn(&LoggedEntry) -> bool) -> impl Iterator<Item = Clue> {
+    // What follows the entry that the verdict is about cannot have caused it.
+    let last = blame::entry(recording).map_or(u64::MAX, |entry| entry.index);
+    let is_before = move |entry: &&LoggedEntry| entry.at <= recording.verdict.at && entry.index <= last;
+    recording.log.iter().rev().filter(is_before).filter(move |entry| is_meant(entry)).take(LAST).map(applied)
 }
 
 /// The last membership changes after the first members, and what the operator tried last.
 fn membership(recording: &Recording, before: &[Recorded]) -> Vec<Clue> {
-    let operator = before.iter().rev().find_map(|kept| match &kept.event {
-        Event::Harness { line } if line.starts_with("the operator: ") => {
-            Some(Clue { at: kept.at, weight: CAUSE, text: line.clone() })
-        }
-        _ => None,
-    });
+    let until = blame::entry(recording).map_or(u64::MAX, |entry| entry.at);
+    let operator =
+        before.iter().rev().skip_while(|kept| kept.at > until).find_map(|kept| match &kept.event {
+            Event::Harness { line } if line.starts_with("the operator: ") => {
+                Some(Clue { at: kept.at, weight: CAUSE, text: line.clone() })
+            }
+            _ => None,
+        });
     let Some(operator) = operator else { return Vec::new() };
     let is_change =
         |entry: &LoggedEntry| entry.kind == EntryKind::Members && entry.text.contains("proposed by");
     entries(recording, is_change).chain([operator]).collect()
-}
-
-/// The last changes of the named users and of roles, and the last login of each named user.
-fn users(recording: &Recording, named: &Named) -> Vec<Clue> {
-    let request = |entry: &LoggedEntry| entry.text.split(';').next().unwrap_or_default().to_owned();
-    let is_named =
-        |entry: &LoggedEntry| named.users.iter().any(|user| request(entry).contains(user.as_str()));
-    let is_login = |entry: &LoggedEntry| entry.text.contains("(log in ");
-    let is_change = |entry: &LoggedEntry| entry.kind == EntryKind::Users && !is_login(entry);
-    let of_named = entries(recording, |entry| is_change(entry) && is_named(entry));
-    let others = entries(recording, |entry| is_change(entry) && !is_named(entry)).take(2);
-    let login = entries(recording, |entry| is_login(entry) && is_named(entry)).take(1);
-    of_named.chain(others).chain(login).collect()
 }
 
 /// The last restart of a member: how its life before ended, what it found, and its warnings meanwhile.

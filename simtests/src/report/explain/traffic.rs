@@ -1,10 +1,10 @@
 //! Messages in sums: who has acknowledged what, and what members that make no progress send each other.
 use super::{
-    clue::{CAUSE, Clue, PROOF},
+    clue::{CAUSE, Clue, PROOF, ROOT},
     named::Named,
-    phrases::{count, milliseconds, note},
+    phrases::{count, member_names, milliseconds, note, with_names},
 };
-use crate::run::recording::{Recording, derive};
+use crate::run::recording::{EntryKind, Recording, derive};
 use detcd_proto::raftpb::MessageType;
 use detcd_runtime_sim::{Event, Recorded, Slot, event::kind_name};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub fn acknowledgements(recording: &Recording, before: &[Recorded], named: &Name
 }
 
 /// The last answer to a heartbeat that the blamed member has from each peer, and the last leader change.
-pub fn heartbeats(before: &[Recorded], named: &Named) -> Vec<Clue> {
+pub fn heartbeats(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
     let mut last: BTreeMap<Option<Slot>, Clue> = BTreeMap::new();
     for kept in before {
         let (peer, text) = match &kept.event {
@@ -48,7 +48,30 @@ pub fn heartbeats(before: &[Recorded], named: &Named) -> Vec<Clue> {
         };
         last.insert(peer, Clue { at: kept.at, weight: CAUSE, text });
     }
+    let newest =
+        last.iter_mut().filter_map(|(peer, clue)| Some(((*peer)?, clue))).max_by_key(|(_, clue)| clue.at);
+    if let Some((peer, clue)) = newest
+        && is_learner(recording, peer)
+    {
+        clue.weight = ROOT;
+        clue.text = format!(
+            "the newest answer to a heartbeat is from m{}, which is a learner and no voter",
+            peer + 1
+        );
+    }
     last.into_values().collect()
+}
+
+/// Whether the last change that added or promoted this member made it a learner.
+fn is_learner(recording: &Recording, member: Slot) -> bool {
+    let (name, names) = (format!(" m{};", member + 1), member_names(recording));
+    let changes = recording
+        .log
+        .iter()
+        .filter(|entry| entry.kind == EntryKind::Members && entry.at <= recording.verdict.at);
+    let mut texts = changes.map(|entry| with_names(&entry.text, &names));
+    let last = texts.rfind(|text| text.contains(&name) && !text.contains("URLs"));
+    last.is_some_and(|text| text.contains("add the learner"))
 }
 
 #[derive(Default)]

@@ -1,5 +1,5 @@
 //! The member that a failure blames. Some verdicts name none, and others name several, of which one is wrong.
-use super::{Evidence, Recording, WatchStream, Watcher, derive::mentioned};
+use super::{EntryKind, Evidence, LoggedEntry, Recording, WatchStream, Watcher, derive::mentioned};
 use detcd_runtime_sim::Slot;
 use std::collections::BTreeSet;
 
@@ -49,8 +49,7 @@ pub fn blame(recording: &Recording) -> Option<Blame> {
         [member, ..] => return Some(Blame { member, why: None }),
         [] => {}
     }
-    let index = line.strip_prefix("entry ").and_then(number::<u64>);
-    if let Some(entry) = recording.log.iter().find(|entry| Some(entry.index) == index) {
+    if let Some(entry) = entry(recording) {
         let (_, proposer) = entry.text.rsplit_once("proposed by ")?;
         return because(mentioned(proposer).next()?, format!("proposed entry {}", entry.index));
     }
@@ -61,6 +60,25 @@ pub fn blame(recording: &Recording) -> Option<Blame> {
     let impossible = impossible.filter(|_| verdict.checker == "linearizability");
     let numbered = line.split('#').skip(1).filter_map(|rest| recording.calls.get(number::<usize>(rest)?));
     impossible.chain(numbered).find_map(|call| because(call.member?, format!("answered #{}", call.id)))
+}
+
+/// The entry that the verdict is about: by its index, or the last membership change of the kind and member that it names.
+pub fn entry(recording: &Recording) -> Option<&LoggedEntry> {
+    const CHANGES: [(&str, &str); 3] = [("remov", "(remove "), ("add", "(add "), ("promot", "(promote ")];
+    let line = recording.verdict.text.lines().next()?;
+    let index = line
+        .strip_prefix("entry ")
+        .or_else(|| Some(line.split_once(" at entry ")?.1))
+        .and_then(number::<u64>);
+    // Ids of members have up to 16 hexadecimal digits.
+    let ids: Vec<&str> =
+        line.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() > 12).collect();
+    let is_change = |entry: &LoggedEntry| {
+        entry.kind == EntryKind::Members
+            && ids.iter().any(|id| entry.text.contains(id))
+            && CHANGES.iter().any(|(noun, verb)| line.contains(noun) && entry.text.contains(verb))
+    };
+    recording.log.iter().rfind(|entry| Some(entry.index) == index || is_change(entry))
 }
 
 /// The number with which a text begins.

@@ -101,8 +101,7 @@ impl EntryTexts {
     }
 
     fn change(&self, change: &ConfChange) -> String {
-        let slot = self.ids.iter().position(|id| id.0 == change.node_id);
-        let name = slot.map_or_else(|| format!("{:x}", change.node_id), |slot| format!("m{}", slot + 1));
+        let name = format!("{:x}", change.node_id);
         let context = String::from_utf8_lossy(change.context.as_deref().unwrap_or_default());
         let what = match change.r#type() {
             ConfChangeType::ConfChangeAddNode if context.contains("\"isPromote\":true") => "promote",

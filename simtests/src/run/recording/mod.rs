@@ -49,6 +49,9 @@ pub struct Recording {
     /// The entries that some member has applied.
     #[serde(default)]
     pub log: Vec<LoggedEntry>,
+    /// The entries that members did not apply themselves.
+    #[serde(default)]
+    pub skips: Vec<Skip>,
     /// The first state of a member that does not follow from the log.
     #[serde(default)]
     pub divergence: Option<Divergence>,
@@ -83,6 +86,15 @@ pub enum EntryKind {
     Users,
     Compaction,
     Other,
+}
+
+/// A member has replaced its state after the entry `from` with a leader's snapshot of the entries up to `upto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skip {
+    pub at: u64,
+    pub member: Slot,
+    pub from: u64,
+    pub upto: u64,
 }
 
 /// The step in which a member's state left the one that its log leads to.

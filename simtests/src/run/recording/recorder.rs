@@ -80,6 +80,7 @@ impl RunRecorder {
             lives: lives(&self.lives),
             raft_steps: RaftSteps(Arc::new(self.raft_steps.take())),
             log: replayed.log,
+            skips: replayed.skips,
             divergence: replayed.divergence,
             rejections: replayed.rejections,
             events,

@@ -2,7 +2,7 @@
 //! Checkers see such a difference later, and often cannot tell which of two members is wrong.
 //!
 //! No state of a member is kept: it would keep that member's mapped files in use, which changes the run.
-use super::{Divergence, LoggedEntry, entries::EntryTexts};
+use super::{Divergence, LoggedEntry, Skip, entries::EntryTexts};
 use crate::{
     check::checkers::difference::{difference, is_equal, origin},
     run::harness::Harness,
@@ -44,6 +44,7 @@ struct Seen {
     /// The replayed entries, and when the first member was seen to have applied each.
     log: Vec<(u64, Entry)>,
     last: BTreeMap<Slot, Compared>,
+    skips: Vec<Skip>,
     wrong: Option<Wrong>,
 }
 
@@ -77,6 +78,7 @@ enum Step {
 /// The parts of a [`Recording`](super::Recording) with the same names.
 pub struct Replayed {
     pub log: Vec<LoggedEntry>,
+    pub skips: Vec<Skip>,
     pub divergence: Option<Divergence>,
     pub rejections: BTreeSet<(u64, Slot, Slot, u64)>,
 }
@@ -97,6 +99,7 @@ impl StateRecorder {
             state,
             log: Vec::new(),
             last: BTreeMap::new(),
+            skips: Vec::new(),
             wrong: None,
         };
         StateRecorder { nodes: harness.cluster.nodes().clone(), seen: Shared::new(seen) }
@@ -142,7 +145,12 @@ impl StateRecorder {
         };
         let log: Vec<LoggedEntry> = seen.log.iter().zip(&seen.views[1..]).map(logged).collect();
         let divergence = seen.wrong.as_ref().map(|wrong| wrong.described(seen.start, &log));
-        Replayed { log, divergence, rejections: std::mem::take(&mut seen.rejections) }
+        Replayed {
+            log,
+            skips: std::mem::take(&mut seen.skips),
+            divergence,
+            rejections: std::mem::take(&mut seen.rejections),
+        }
     }
 }
 
@@ -169,6 +177,10 @@ impl Seen {
             return;
         };
         let before = self.last.insert(member, Compared { update: weak, life, place });
+        if update.is_jump {
+            let from = self.start + before.as_ref().map_or(0, |before| before.place as u64);
+            self.skips.push(Skip { at: world.now(), member, from, upto: update.log_position.index });
+        }
         let (shown, right) = (&update.view, &self.views[place]);
         if self.wrong.is_some() || is_equal(shown, right) {
             return;
