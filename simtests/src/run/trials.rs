@@ -17,7 +17,7 @@ const OTHER_SEEDS: u64 = 4;
 /// Seeds to try for each plan besides its own, in a first, quick pass.
 const FEW_OTHER_SEEDS: u64 = 1;
 
-/// What a run must show to count as the same failure.
+/// A failure, as far as another run must repeat it to count as the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     checker: String,

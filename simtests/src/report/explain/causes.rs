@@ -14,7 +14,7 @@ use detcd_runtime_sim::{Event, Recorded, Slot};
 use std::collections::BTreeSet;
 
 /// Words in the names of faults that change what is stored.
-const DAMAGE: [&str; 3] = ["bit rot", "misdirected", "flip"];
+const DAMAGE: [&str; 4] = ["bit rot", "misdirected", "flip", "changed pages"];
 
 pub struct Causes<'a> {
     named: &'a Named,

@@ -92,7 +92,7 @@ const RULES: &[Rule] = &[
     rule("recovery", &[Start], "a member starts with all that was durable on a sound disk"),
     rule("damage", &[Start], "a member with a damaged log refuses to start"),
     rule("lost-tail", &[Messages, Writes], "a member that lost committed entries takes no part in elections"),
-    rule("corruption", &[Compaction], "the members' own comparison of hashes finds no difference"),
+    rule("corruption", &[Compaction, Start], "the members' own comparison of hashes finds no difference"),
     rule("panic", &[Start, Messages], "no assertion of a member fails"),
     rule("wire", &[Messages], "every message can be decoded"),
     rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),

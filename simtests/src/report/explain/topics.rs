@@ -53,7 +53,8 @@ pub fn clues(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<C
 }
 
 pub fn applied(entry: &LoggedEntry) -> Clue {
-    Clue { at: entry.at, weight: CAUSE, text: format!("{} is applied", entry.text) }
+    let result = if entry.is_refused { "is applied, and ends with an error" } else { "is applied" };
+    Clue { at: entry.at, weight: CAUSE, text: format!("{} {result}", entry.text) }
 }
 
 /// The last bit that flipped in a file of the blamed member.

@@ -20,7 +20,10 @@ pub fn clues(recording: &Recording, named: &Named) -> Vec<Clue> {
     let users: BTreeSet<&str> = added.filter(|user| words.contains(user)).collect();
     let last = applied_entries(line).unwrap_or(u64::MAX);
     let is_change = |entry: &LoggedEntry| {
-        entry.kind == EntryKind::Users && entry.index <= last && !request(entry).starts_with("log in ")
+        entry.kind == EntryKind::Users
+            && !entry.is_refused
+            && entry.index <= last
+            && !request(entry).starts_with("log in ")
     };
     let is_named = |entry: &LoggedEntry| request(entry).split(' ').any(|word| users.contains(word));
     let of_named = entries(recording, |entry| is_change(entry) && is_named(entry));
@@ -51,7 +54,7 @@ fn ended_token(recording: &Recording, named: &Named, line: &str) -> Option<Vec<C
             || ENDINGS.iter().any(|ending| request(entry).strip_prefix(ending) == Some(user))
     };
     let last = applied_entries(line).unwrap_or(u64::MAX);
-    let ending = later.find(ends).filter(|ending| ending.index <= last)?;
+    let ending = later.filter(|entry| !entry.is_refused).find(ends).filter(|ending| ending.index <= last)?;
     let name = named.blamed? + 1;
     let skip = recording.skips.iter().find(|skip| {
         named.blamed == Some(skip.member) && (skip.from + 1..=skip.upto).contains(&ending.index)
@@ -75,7 +78,7 @@ mod tests {
             [(8, "log in ann"), (9, "delete user bob"), (10, "delete user ann"), (11, "add user ann")];
         let entry = |(index, request): (u64, &str)| {
             let text = format!("entry {index} ({request}; as root)");
-            LoggedEntry { index, at: index, kind: EntryKind::Users, text }
+            LoggedEntry { index, at: index, kind: EntryKind::Users, is_refused: false, text }
         };
         let mut recording = Recording { log: requests.map(entry).into(), ..Recording::default() };
         recording.verdict.text = "m2 still knows the ended token \"t.7\" of ann".into();

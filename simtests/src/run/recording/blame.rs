@@ -1,6 +1,6 @@
 //! The member that a failure blames. Some verdicts name none, and others name several, of which one is wrong.
 use super::{EntryKind, Evidence, LoggedEntry, Recording, WatchStream, Watcher, derive::mentioned};
-use detcd_runtime_sim::Slot;
+use detcd_runtime_sim::{Event, Slot};
 use std::collections::BTreeSet;
 
 /// Follows a member's name in a verdict that is true of all members.
@@ -37,6 +37,9 @@ pub fn blame(recording: &Recording) -> Option<Blame> {
         && (named.is_empty() || OF_STATES.contains(&verdict.checker.as_str()))
     {
         return because(divergence.member, "is the first whose state does not follow from the log".into());
+    }
+    if let Some(member) = reported(recording, line) {
+        return because(member, "has another hash than the member that reports it".into());
     }
     if line.starts_with("no agreement on ") {
         return because(laggard(line)?, "is behind the others".into());
@@ -79,6 +82,16 @@ pub fn entry(recording: &Recording) -> Option<&LoggedEntry> {
             && CHANGES.iter().any(|(noun, verb)| line.contains(noun) && entry.text.contains(verb))
     };
     recording.log.iter().rfind(|entry| Some(entry.index) == index || is_change(entry))
+}
+
+/// The first member in a report such as `found data inconsistency of peers members=9af2d564ddf99be9`.
+fn reported(recording: &Recording, line: &str) -> Option<Slot> {
+    let (_, members) = line.split_once("data inconsistency of peers members=")?;
+    let booted = format!("booted member={} ", members.split(|c: char| !c.is_ascii_hexdigit()).next()?);
+    recording.events.iter().find_map(|kept| match &kept.event {
+        Event::Note { member, line } if line.contains(&booted) => Some(*member),
+        _ => None,
+    })
 }
 
 /// The number with which a text begins.

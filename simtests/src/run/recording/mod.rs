@@ -74,6 +74,8 @@ pub struct LoggedEntry {
     /// When the first member was seen to have applied it.
     pub at: u64,
     pub kind: EntryKind,
+    /// Its request ended with an error.
+    pub is_refused: bool,
     /// Its index, term, request and client.
     pub text: String,
 }

@@ -41,8 +41,8 @@ struct Seen {
     start: u64,
     /// The first state of the replay, and the one after each entry of `log`.
     views: Vec<View>,
-    /// The replayed entries, and when the first member was seen to have applied each.
-    log: Vec<(u64, Entry)>,
+    /// The replayed entries, when the first member was seen to have applied each, and whether it was refused.
+    log: Vec<(u64, Entry, bool)>,
     last: BTreeMap<Slot, Compared>,
     skips: Vec<Skip>,
     wrong: Option<Wrong>,
@@ -139,9 +139,9 @@ impl StateRecorder {
         (0..world.len()).for_each(|member| self.look(member, world));
         let mut seen = self.seen.lock();
         let texts = EntryTexts::new(history, (0..world.len()).map(|slot| world.id_of(slot)).collect());
-        let logged = |((at, entry), view): (&(u64, Entry), &View)| {
+        let logged = |((at, entry, is_refused), view): (&(u64, Entry, bool), &View)| {
             let (kind, text) = texts.of(entry, view.keyspace.revision());
-            LoggedEntry { index: entry.index, at: *at, kind, text }
+            LoggedEntry { index: entry.index, at: *at, kind, is_refused: *is_refused, text }
         };
         let log: Vec<LoggedEntry> = seen.log.iter().zip(&seen.views[1..]).map(logged).collect();
         let divergence = seen.wrong.as_ref().map(|wrong| wrong.described(seen.start, &log));
@@ -212,9 +212,9 @@ impl Seen {
             missing.push(entry.clone());
         }
         for entry in missing.into_iter().rev() {
-            self.state.apply(&entry, &mut Vec::new());
+            let is_refused = self.state.apply(&entry, &mut Vec::new()).outcome.is_err();
             self.views.push(self.state.view());
-            self.log.push((now, entry));
+            self.log.push((now, entry, is_refused));
         }
         Some(place)
     }
@@ -252,8 +252,13 @@ mod tests {
     use crate::run::{self, Options, recording::EntryKind};
 
     fn text(step: Step, origin: Option<usize>) -> String {
-        let entry =
-            |index| LoggedEntry { index, at: 0, kind: EntryKind::Other, text: format!("entry {index}") };
+        let entry = |index| LoggedEntry {
+            index,
+            at: 0,
+            kind: EntryKind::Other,
+            is_refused: false,
+            text: format!("entry {index}"),
+        };
         let wrong = Wrong { at: 0, member: 1, place: 3, step, difference: "lease 7".into(), origin };
         wrong
             .described(10, &[11, 12, 13].map(entry))
