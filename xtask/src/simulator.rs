@@ -22,8 +22,8 @@ pub struct Scale {
 pub const CI: Scale = Scale { fresh_seeds: 250, bug_parts: 8, catches: "3" };
 pub const SOAK: Scale = Scale { fresh_seeds: 17_000, bug_parts: 1, catches: "5" };
 
-/// Enough seeds of the default profile for every kind of fault to occur.
-const FIXED_SEEDS: &str = "0..500";
+/// Enough seeds of the default profile for every kind of fault to occur: `etcdsim coverage` expects nothing of fewer.
+const FIXED_SEEDS: &str = "0..1000";
 
 /// Seeds whose transcripts are compared between builds and thread counts.
 const SAME_SEEDS: &str = "0..10";
@@ -82,7 +82,7 @@ fn etcdsim(root: &Path, program: &Path, args: &[&str], codes: &[i32]) -> Result<
 /// Exit codes of a run without failures. With 2, the checker gave up on some histories.
 const CLEAN: &[i32] = &[0, 2];
 
-/// Runs the saved failures of the corpus, and five hundred seeds in which every kind of fault must occur.
+/// Runs the saved failures of the corpus, and a thousand seeds in which every kind of fault must occur.
 pub fn fixed_seeds(root: &Path) -> Result<(), Failure> {
     let program = build(root, Optimisation::Some)?;
     etcdsim(root, &program, &["corpus", "run"], CLEAN)?;

@@ -1,4 +1,4 @@
-//! A bit of synced data that is flipped until somebody corrects it. Unlike damage that stays, it costs no member.
+//! A bit of synced data that is flipped until it is corrected. Unlike damage that stays, it costs no member.
 use super::{DiskContents, Inode};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

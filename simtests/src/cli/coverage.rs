@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     plan::profile::Profile,
-    report::{Summary, is_fault, never},
+    report::{Summary, is_fault},
 };
 use clap::Args;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ Examples:
   cargo etcdsim run --seeds 1000 --out out && cargo etcdsim coverage out
   cargo etcdsim coverage night/*/summary.json
 
-Exit codes: 0 clean, or fewer than 1,000 seeds of the profile swarm were run; 1 an expected fault or moment never \
+Exit codes: 0 clean, or fewer than 1,000 seeds of the profiles all or swarm were run; 1 an expected fault or moment never \
 happened in 1,000 seeds or more; 2 wrong usage.";
 
 impl Coverage {
@@ -49,15 +49,14 @@ impl Coverage {
 }
 
 fn verdict(summary: &Summary) -> u8 {
-    let missing: Vec<&str> = never(&summary.counts).collect();
+    let missing = summary.never();
     if missing.is_empty() {
         println!("everything expected has happened");
         return CLEAN;
     }
     println!("never happened: {}", missing.join(", "));
-    let swarm = summary.runs.iter().any(|run| run.starts_with(Profile::Swarm.name()));
-    if !swarm {
-        println!("only the profile swarm promises everything, and it was not run");
+    if !summary.has_profile(Profile::All) && !summary.has_profile(Profile::Swarm) {
+        println!("only the profiles all and swarm promise everything, and neither was run");
         return CLEAN;
     }
     if summary.seeds < SEEDS_ENOUGH {

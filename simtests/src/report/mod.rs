@@ -17,7 +17,7 @@ mod text;
 
 pub use failure::{Failure, SavedRun, difference};
 pub use flags::{RunFlags, seeded};
-pub use never::{FAULTS, SEEN, never};
+pub use never::{FAULTS, OF_ALL, SEEN};
 pub use outputs::Outputs;
 pub use progress::{Mode, Progress};
 pub use summary::{Summary, is_fault};

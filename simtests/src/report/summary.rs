@@ -210,6 +210,7 @@ pub fn is_fault(what: &str) -> bool {
             | "member: stopped in good order"
     ) && !what.starts_with("client: ")
         && !what.starts_with("seen: ")
+        && !what.starts_with("seen together: ")
         && !what.starts_with("judged: ")
         && !what.starts_with("idle: ")
 }

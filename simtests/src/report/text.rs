@@ -1,8 +1,5 @@
 //! The summary as text.
-use super::{
-    never::never,
-    summary::{Summary, is_fault},
-};
+use super::summary::{Summary, is_fault};
 use std::fmt;
 
 impl fmt::Display for Summary {
@@ -40,7 +37,7 @@ impl Summary {
         if self.verified > 0 {
             writeln!(f, "  {:<32} {:>12} {:>12} differed", "seeds run twice", self.verified, self.differing)?;
         }
-        let never: Vec<&str> = never(&self.counts).collect();
+        let never = self.never();
         if !never.is_empty() {
             writeln!(f, "never happened: {}", never.join(", "))?;
         }

@@ -21,7 +21,7 @@ use crate::{
         Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
         NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
     },
-    check::probes::Probes,
+    check::probes::{Probes, together},
     check::recovery::{ElectionPace, ProbePace},
     check::spec::{self, RaftSpec},
     plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
@@ -208,6 +208,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
             verdict = Verdict::Fail { checker: violation.checker.clone(), text: violation.text.clone() };
         }
         excuse(&mut verdict, world);
+        together::count(&harness.plan, world);
         let failed = (0..world.len()).filter(|&slot| world.has_failed_permanently(slot)).count();
         world.count_many("process: dead for good", failed as u64);
         Outcome {

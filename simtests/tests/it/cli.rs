@@ -188,6 +188,13 @@ fn coverage_counts_and_names_what_never_happened() {
     for what in detcd_simtests::report::FAULTS.into_iter().chain(detcd_simtests::report::SEEN) {
         summary.counts.entry(what.to_string()).or_default().seeds = 10;
     }
+    assert!(!summary.never().is_empty(), "the default profile promises more than swarm");
+    let of_swarm = Summary { runs: ["swarm-m7".to_owned()].into(), ..summary.clone() };
+    assert_eq!(of_swarm.never(), [""; 0]);
+
+    for what in detcd_simtests::report::OF_ALL {
+        summary.counts.entry(what.to_string()).or_default().seeds = 10;
+    }
     fs::write(folder.file("out/summary.json"), summary.to_json()).unwrap();
     let all = etcdsim(&["coverage", &folder.file("out/summary.json")]);
     assert_eq!(all.status.code(), Some(0));

@@ -5,6 +5,7 @@
 mod clients;
 mod disk;
 mod notes;
+pub mod together;
 mod wire;
 
 pub use clients::ClientProbes;

@@ -1,11 +1,11 @@
 //! Makes most runs of the default profile small. Bugs show in the moments after a fault, so a short run with the same
 //! faults finds them for less CPU time.
-use crate::plan::Plan;
+use crate::plan::{Plan, auto_compaction::AutoCompaction};
 use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Latency, Rng};
 
 /// Thousandths of the seeds that keep their full size, for bugs that need long logs or many requests at once.
-const FULL_PERMILLE: u64 = 50;
+const FULL_PERMILLE: u64 = 40;
 
 fn is_full(plan: &Plan) -> bool {
     Rng::split(plan.seed, Concern::Plan, 222).permille(FULL_PERMILLE)
@@ -40,7 +40,25 @@ pub fn thin_load(plan: &mut Plan) {
     // A request costs more with more members, and with a checkpoint after every few entries.
     let cost =
         (plan.settings.members as u64 + 1).max(3) * if plan.settings.snapshot_count < 10 { 2 } else { 1 };
-    let requests = rng.between(150, 500) * 4 / cost;
+    // A quota must fill, whatever a request costs.
+    let cost = if plan.settings.quota_bytes > 0 { 3 } else { cost };
+    let requests = rng.between(120, 420) * 4 / cost;
     let pause_us = plan.storm_ns / 1_000 * u64::from(plan.clients) / requests;
     plan.client_settings.think = Latency::new(100, 2 * pause_us, 50, 50_000);
+    if let AutoCompaction::Period { ns } = &mut plan.settings.auto_compaction {
+        // The history of one period must be able to fill the quota.
+        *ns = (*ns).max(plan.storm_ns * rng.between(60, 250) / requests).min(plan.storm_ns);
+    }
+}
+
+/// Begins most runs with users with a calm while. A short storm can end before authentication is enabled.
+pub fn make_room_for_users(plan: &mut Plan) {
+    if plan.users == 0 || !Rng::split(plan.seed, Concern::Plan, 224).permille(700) {
+        return;
+    }
+    let calm_ns = 2 * plan.settings.election.as_nanos() + 200_000_000;
+    plan.storm_ns += calm_ns;
+    plan.faults.iter_mut().for_each(|fault| fault.at_ns += calm_ns);
+    plan.triggered_faults.iter_mut().for_each(|fault| fault.armed_at_ns += calm_ns);
+    plan.membership_changes.iter_mut().for_each(|change| change.at_ns += calm_ns);
 }

@@ -1,0 +1,24 @@
+//! Counts runs in which two areas met, such as users and membership changes.
+use crate::plan::{Plan, origin::Origin};
+use detcd_runtime_sim::World;
+
+/// Called at the end of a run.
+pub fn count(plan: &Plan, world: &mut World) {
+    let saw = |what: &str| world.counts().contains_key(what);
+    let has_users = saw("judged: calls that users may make");
+    let members_changed = saw("reform: voter added") || saw("reform: learner added");
+    let sent_snapshot = saw("seen: a state jumps to a leader's checkpoint");
+    let has_quota = plan.settings.quota_bytes > 0;
+    let is_restored = plan.origin != Origin::New;
+    let pairs = [
+        ("seen together: users and membership changes", has_users && members_changed),
+        ("seen together: users and a snapshot", has_users && sent_snapshot),
+        ("seen together: a quota and a snapshot", has_quota && sent_snapshot),
+        ("seen together: a quota and membership changes", has_quota && members_changed),
+        ("seen together: a restored cluster and leases", is_restored && saw("seen: a lease runs out")),
+        ("seen together: a flipped bit and membership changes", saw("flipped bit") && members_changed),
+    ];
+    for (what, _) in pairs.into_iter().filter(|(_, happened)| *happened) {
+        world.count(what);
+    }
+}
