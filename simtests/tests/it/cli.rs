@@ -189,7 +189,8 @@ fn coverage_counts_and_names_what_never_happened() {
         summary.counts.entry(what.to_string()).or_default().seeds = 10;
     }
     assert!(!summary.never().is_empty(), "the default profile promises more than swarm");
-    let of_swarm = Summary { runs: ["swarm-m7".to_owned()].into(), ..summary.clone() };
+    let mut of_swarm = summary.clone();
+    of_swarm.runs = ["swarm-m7".to_owned()].into();
     assert_eq!(of_swarm.never(), [""; 0]);
 
     for what in detcd_simtests::report::OF_ALL {

@@ -111,14 +111,14 @@ impl LeaderRules {
                     world.report_violation("early-change", text);
                 }
             }
-            Ok(MessageType::MsgHeartbeat) => {
-                if member.has_led_too_long(term, world.clock_of(from).read(world.now()), self.election) {
-                    let text = format!(
-                        "m{who} still leads in term {term}, and has heard no majority for {SILENT_TIMEOUTS_MAX} \
+            Ok(MessageType::MsgHeartbeat)
+                if member.has_led_too_long(term, world.clock_of(from).read(world.now()), self.election) =>
+            {
+                let text = format!(
+                    "m{who} still leads in term {term}, and has heard no majority for {SILENT_TIMEOUTS_MAX} \
                          election timeouts"
-                    );
-                    world.report_violation("check-quorum", text);
-                }
+                );
+                world.report_violation("check-quorum", text);
             }
             Ok(MessageType::MsgHeartbeatResp) if !member.answer() => {
                 let text = format!("m{who} answers a heartbeat in term {term} that was not addressed to it");

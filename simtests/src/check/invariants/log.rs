@@ -60,8 +60,13 @@ struct Member {
 
 impl Member {
     fn persist(&mut self, record: &Record) {
-        if let Record::Entry { index, .. } = record {
-            self.drop_behind(index.saturating_sub(1));
+        match record {
+            // A conflicting tail is no loss, even if a later leader commits it after all (Raft paper, figure 8).
+            Record::Entry { index, hash, .. } if self.durable.at(*index).is_some_and(|had| had != *hash) => {
+                self.dropped.retain(|dropped, _| dropped < index);
+            }
+            Record::Entry { index, .. } => self.drop_behind(index.saturating_sub(1)),
+            Record::State(_) | Record::Checkpoint { .. } => {}
         }
         self.durable.apply(record);
     }
