@@ -265,7 +265,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     );
     let tale = fs::read_to_string(folder.file("corpus/tale.txt")).unwrap();
     let wanted =
-        format!("# Once upon a time\n# there was a bug.\n7-swarm-m7\n2-quick-m7\n# A bird.\n{name}\n");
+        format!("# Once upon a time\n# there was a bug.\n7-all-m7\n2-quick-m7\n# A bird.\n{name}\n");
     assert_eq!(tale, wanted);
 
     let run = corpus(&["run", "--jobs", "1"]);
@@ -274,7 +274,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     assert!(said.starts_with("FAIL canary seed=0x9") && said.contains("2 of 3 runs"), "{said}");
     assert!(text(&run.stderr).contains("tale.txt:6: "), "{}", text(&run.stderr));
 
-    fs::write(folder.file("corpus/tale.txt"), "# Old and new.\n7-swarm-m7\n8-swarm-m0\n").unwrap();
+    fs::write(folder.file("corpus/tale.txt"), "# Old and new.\n7-all-m7\n8-swarm-m0\n").unwrap();
     fs::write(folder.file("corpus/old.txt"), "# Only old.\n9-swarm-m0\n").unwrap();
     let run = corpus(&["run", "--jobs", "1"]);
     assert_eq!(run.status.code(), Some(0), "{}", text(&run.stdout));
@@ -284,7 +284,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     let prune = text(&corpus(&["prune"]).stdout);
     assert!(prune.contains("8-swarm-m0") && prune.contains("9-swarm-m0"), "{prune}");
     assert!(prune.contains("2 of 3 runs dropped"), "{prune}");
-    assert_eq!(fs::read_to_string(folder.file("corpus/tale.txt")).unwrap(), "# Old and new.\n7-swarm-m7\n");
+    assert_eq!(fs::read_to_string(folder.file("corpus/tale.txt")).unwrap(), "# Old and new.\n7-all-m7\n");
     assert!(!fs::exists(folder.file("corpus/old.txt")).unwrap());
     assert_eq!(corpus(&["run", "7", "8"]).status.code(), Some(0));
 }
@@ -297,7 +297,7 @@ fn a_replay_can_be_exported_and_compared() {
     let made = etcdsim(&["replay", "11", "--html", &html, "--export", "recording", "--out", &json]);
     assert_eq!(made.status.code(), Some(0), "{}", text(&made.stderr));
     let page = std::fs::read_to_string(&html).expect("the page is there");
-    assert!(page.contains("cargo etcdsim replay b-swarm-m") && page.ends_with("</html>\n"));
+    assert!(page.contains("cargo etcdsim replay b-all-m") && page.ends_with("</html>\n"));
     for other in ["11", &html, &json] {
         let same = etcdsim(&["replay", "11", "--diff", other]);
         assert!(text(&same.stdout).ends_with(" events, all the same\n"), "{other}: {}", text(&same.stdout));
