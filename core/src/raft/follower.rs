@@ -37,6 +37,13 @@ impl Raft {
         self.trace(|| Point::BecameFollower);
     }
 
+    /// Forgets the leader until it is heard again, if no election timer would do so.
+    pub fn doubt_leader(&mut self) {
+        if !self.is_leader() && !self.may_campaign() {
+            self.set_leader(None);
+        }
+    }
+
     /// Recognizes `leader` as the leader of this term; false if this member leads it itself.
     pub(super) fn follows(&mut self, now: Moment, leader: MemberId) -> bool {
         match &self.role {

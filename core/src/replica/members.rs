@@ -226,6 +226,10 @@ impl Replica {
 
     pub(super) fn expelled(&mut self, by: Option<MemberId>) {
         self.reconfig.removed.get_or_insert(by);
+        if by.is_some() {
+            // A member that still names a leader does not end, and a learner would name its last one for ever.
+            self.raft.doubt_leader();
+        }
         if let (Some(by), Some(told_by)) = (by, &mut self.reconfig.told_by)
             && !told_by.contains(&by)
         {

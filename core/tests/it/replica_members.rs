@@ -232,6 +232,17 @@ fn a_removed_member_is_released_once_a_quorum_of_the_others_knows() {
 }
 
 #[test]
+fn a_removed_member_without_a_vote_forgets_its_leader() {
+    let mut one = One::boot(&["a", "b", "c"], |config| config.me = member(9, "i"));
+    let r#type = raftpb::MessageType::MsgHeartbeat.into();
+    let message = raftpb::Message { r#type, from: 2, to: 9, term: 5, ..Default::default() };
+    one.turn(vec![Input::Receive { from: MemberId(2), message: Box::new(message) }]);
+    assert_eq!(one.replica.update().raft_status.leader, Some(MemberId(2)));
+    one.turn(vec![Input::Expelled { by: MemberId(2) }]);
+    assert_eq!((one.replica.update().raft_status.leader, one.released), (None, 0));
+}
+
+#[test]
 fn a_transfer_needs_a_connected_target() {
     let mut alone = OneMember::boot_with(3, SeededBugs::NONE);
     let transfer = Order::TransferLeadership { to: None };
