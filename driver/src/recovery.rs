@@ -175,7 +175,14 @@ async fn load_checkpoint<R: Runtime>(
                 if matches!(read, Err(ReadError::Damaged(_))) && !candidate.is_backend {
                     broken.insert(index);
                 }
-                folder.read.insert(index, read);
+                if candidate.is_backend && read.is_ok() {
+                    // etcd needs the small file beside `db`, also if a copy of that state is set aside.
+                    let small = files::snap(candidate.start.term, index);
+                    parts.entry(index).or_default().retain(|path| *path != small);
+                }
+                let outcomes =
+                    if candidate.is_backend { &mut folder.read_from_backend } else { &mut folder.read };
+                outcomes.insert(index, read);
             }
             Choice::ReadBackend => folder.backend = Backend::Read(backend_index(rt, config).await),
             Choice::Checkpoint(start) => {

@@ -21,6 +21,8 @@ pub struct Folder {
     pub backend: Backend,
     /// The outcome for each checkpoint that was read, by index.
     pub read: BTreeMap<u64, Result<(), ReadError>>,
+    /// The same for attempts to read a checkpoint from the file `db`.
+    pub read_from_backend: BTreeMap<u64, Result<(), ReadError>>,
 }
 
 /// The file `db`: a restored snapshot, or the state that etcd itself left.
@@ -75,7 +77,8 @@ pub fn choose(folder: &Folder, log: &Replayed, is_forced: bool) -> (Choice, Vec<
     let mut rejected = Vec::new();
     let (mut chosen, mut is_unreadable) = (None, false);
     for candidate in candidates(folder, log) {
-        let why = match (log.check(candidate.start), folder.read.get(&candidate.start.index)) {
+        let read = if candidate.is_backend { &folder.read_from_backend } else { &folder.read };
+        let why = match (log.check(candidate.start), read.get(&candidate.start.index)) {
             (Err(damage), _) => damage.to_string(),
             (Ok(()), None) => return (Choice::Read(candidate), rejected),
             (Ok(()), Some(Ok(()))) => {
@@ -133,10 +136,13 @@ fn candidates(folder: &Folder, log: &Replayed) -> impl Iterator<Item = Candidate
     let has_backend = folder.backend != Backend::Empty;
     // The state that a member began with, restored or imported, is there without the small file beside it.
     let first = starts.keys().next().copied().filter(|_| has_backend);
-    starts.into_values().rev().filter_map(move |start| {
+    starts.into_values().rev().flat_map(move |start| {
         let has_image = folder.images.get(&start.index).copied();
-        let is_there = has_image.is_some() || first == Some(start.index);
-        is_there.then(|| Candidate { start, is_backend: has_backend && has_image != Some(true) })
+        let in_image = has_image == Some(true) || (has_image.is_some() && !has_backend);
+        // A member writes its first state again to send it. That copy can be unfinished or damaged.
+        let in_backend = first == Some(start.index) || (has_image == Some(false) && has_backend);
+        let image = in_image.then_some(Candidate { start, is_backend: false });
+        image.into_iter().chain(in_backend.then_some(Candidate { start, is_backend: true }))
     })
 }
 
@@ -255,5 +261,17 @@ mod tests {
         let folder = Folder { backend: Backend::Unread, ..folder(&[]) };
         let candidate = Candidate { start: Start { index: 10, term: 1 }, is_backend: true };
         assert_eq!(choose(&folder, &log, false).0, Choice::Read(candidate));
+    }
+
+    #[test]
+    fn the_backend_file_replaces_its_unusable_copy() {
+        let log = log(11..=40, &[10], &[1]);
+        let mut folder = Folder { backend: Backend::Unread, ..folder(&[10]) };
+        assert_eq!(choose(&folder, &log, false).0, read(10));
+        folder.read.insert(10, damaged());
+        let start = Start { index: 10, term: 1 };
+        assert_eq!(choose(&folder, &log, false).0, Choice::Read(Candidate { start, is_backend: true }));
+        folder.read_from_backend.insert(10, Ok(()));
+        assert_eq!(choose(&folder, &log, false).0, Choice::Checkpoint(start));
     }
 }

@@ -114,6 +114,26 @@ fn a_joining_member_gets_the_restored_state() {
     }
 }
 
+/// A member copies its restored state to send it, and a crash can leave the copy without its sums.
+#[test]
+fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
+    let view = old_state();
+    simulate(async move |cluster| {
+        let config = configs(1).remove(0);
+        let mut files = restored(&view, &config, None);
+        let small = files.keys().find(|name| name.ends_with(".snap")).unwrap().clone();
+        let index = small.rsplit('-').next().unwrap();
+        files.insert(format!("{}/{index}.db", snap::FOLDER), files[BACKEND].clone());
+        cluster.replace_files(config.me.id, files);
+        for _ in 0..2 {
+            let node = cluster.ready(&config).await;
+            assert!(has_all(cluster, &node).await, "{}", cluster.lines().join("\n"));
+            assert!(cluster.files(config.me.id).contains_key(&small));
+            cluster.kill(config.me.id);
+        }
+    });
+}
+
 /// Also after newer checkpoints have replaced the restored one.
 #[test]
 fn a_member_without_checkpoints_gets_the_state_from_the_leader() {
