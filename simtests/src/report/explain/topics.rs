@@ -70,7 +70,7 @@ fn flips(before: &[Recorded], named: &Named) -> Option<Clue> {
 
 /// The last entries of a kind that were applied before the violation, the newest first.
 pub fn entries(recording: &Recording, is_meant: impl Fn(&LoggedEntry) -> bool) -> impl Iterator<Item = Clue> {
-    // What follows the entry that the verdict is about cannot have caused it.
+    // Entries behind the one that the verdict is about cannot have caused it.
     let last = blame::entry(recording).map_or(u64::MAX, |entry| entry.index);
     let is_before = move |entry: &&LoggedEntry| entry.at <= recording.verdict.at && entry.index <= last;
     recording.log.iter().rev().filter(is_before).filter(move |entry| is_meant(entry)).take(LAST).map(applied)
