@@ -26,6 +26,8 @@ struct Life {
     named: BTreeMap<u64, usize>,
     /// A checkpoint may have been unreadable. The member then keeps an older one.
     has_failed_to_send: bool,
+    /// The log is shorter than before the member lost its state. Only the old segments show how long it was.
+    lacks_tail: bool,
 }
 
 /// The index of the checkpoint that a file belongs to.
@@ -39,7 +41,7 @@ impl Life {
     fn kept(&self) -> Option<(u64, u64)> {
         let mut marks = self.marks.iter().rev().copied();
         let (newer, older) = (marks.next()?, marks.next()?);
-        (!self.has_failed_to_send).then_some((older, newer))
+        (!self.has_failed_to_send && !self.lacks_tail).then_some((older, newer))
     }
 
     fn surplus(&self, checkpoints: &[String], segments: &[String], catchup_entries: u64) -> Vec<Surplus> {
@@ -123,6 +125,12 @@ observer! {
         Noted { member, line } if line.starts_with("Warn") && line.contains("failed to send database") => {
             self.edit(member, |life| life.has_failed_to_send = true)
         }
+        Noted { member, line } if line.contains("the log ends before the commit index") => {
+            self.edit(member, |life| life.lacks_tail = true)
+        }
+        Noted { member, line } if line.contains("the log is whole again") => {
+            self.edit(member, |life| life.lacks_tail = false)
+        }
     }
 }
 
@@ -137,7 +145,7 @@ mod tests {
 
     fn life(marks: &[u64]) -> Life {
         let named = marks.iter().enumerate().map(|(before, &index)| (index, before)).collect();
-        Life { marks: marks.iter().copied().collect(), named, has_failed_to_send: false }
+        Life { marks: marks.iter().copied().collect(), named, ..Life::default() }
     }
 
     #[test]
@@ -162,5 +170,6 @@ mod tests {
         assert_eq!(life(&[20, 30]).surplus(&[], &segments, 0).len(), 1);
         assert_eq!(life(&[20, 30]).surplus(&[], &segments[1..], 0), []);
         assert_eq!(life(&[20, 30]).surplus(&[], &segments, 16), []);
+        assert_eq!(Life { lacks_tail: true, ..life(&[20, 30]) }.surplus(&[], &segments, 0), []);
     }
 }

@@ -66,7 +66,11 @@ pub fn adapt(plan: &mut Plan) {
 
 /// Adds the faults, clients and checks that only the default profile has. Each draws from a generator of its own.
 pub fn complete(plan: &mut Plan) {
-    const PARTS: &[fn(&mut Plan)] =
-        &[super::unsafe_changes::add, super::intruder::add, super::flips::add, super::leaks::add];
-    PARTS.iter().for_each(|add| add(plan));
+    super::in_flight::add_to_some(plan);
+    super::size::make_room_for_users(plan);
+    super::size::thin_load(plan);
+    super::unsafe_changes::add(plan);
+    super::intruder::add(plan);
+    super::flips::add(plan);
+    super::leaks::add(plan);
 }

@@ -66,9 +66,6 @@ impl Profile {
         }
         plan.checks_raft_spec = Rng::split(seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
         if self == Profile::All {
-            in_flight::add_to_some(&mut plan);
-            size::make_room_for_users(&mut plan);
-            size::thin_load(&mut plan);
             areas::complete(&mut plan);
         }
         plan

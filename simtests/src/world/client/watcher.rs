@@ -217,10 +217,18 @@ impl Watcher {
             }
             let now = handle.now();
             let gives_up = || now >= give_up_at && !handle.enter(|world| world.is_calm);
-            if broken || dead || is_rejected() || stopped() || gives_up() {
+            if broken || dead || self.is_stranded(member) || is_rejected() || stopped() || gives_up() {
                 return;
             }
         }
+    }
+
+    /// Whether the member was removed before it got its first entry. It knows no peer that could tell it, and stays up,
+    /// as etcd does. A real server opens no client port in that state.
+    fn is_stranded(&self, member: Slot) -> bool {
+        self.cluster.handle().enter(|world| world.is_calm)
+            && self.cluster.update(member).is_some_and(|update| update.view.members.is_empty())
+            && !self.cluster.living().contains(&member)
     }
 
     fn report(&self, event: ClientEvent<'_>) {

@@ -46,8 +46,8 @@ pub fn rot_newest_checkpoint(world: &mut World, member: Slot, place: u64) {
     // The damage hits the image, or the checksums beside it.
     let sums = format!("{image}.sums");
     let of_sums = place.is_multiple_of(8);
-    if !has_another_start(disk) {
-        // A member whose only checkpoint came from its leader would have to start empty.
+    if !has_another_start(disk) || replaces_log(disk, &files, image) {
+        // A member that loses the checkpoint from its leader has lost entries.
         return;
     }
     let Some((name, bytes)) =
@@ -89,6 +89,17 @@ pub fn has_another_start(disk: &DiskContents) -> bool {
     });
     let usable: BTreeSet<u64> = usable.map(|start| start.index).collect();
     usable.len() > 1 && usable.last().is_some_and(|newest| log.last_index() >= *newest)
+}
+
+/// Whether the durable log lacks the last entry of this image: it came from the leader, and its mark may be on its way to
+/// the disk.
+fn replaces_log(disk: &DiskContents, files: &[(String, Vec<u8>)], image: &str) -> bool {
+    let base = |name: &'_ str| name.rsplit('/').next().unwrap_or_default().to_owned();
+    let index = snap::parse_image_name(&base(image));
+    let mut named = files.iter().filter_map(|(name, _)| snap::parse_name(&base(name)));
+    let Some((term, index)) = named.find(|(_, named)| Some(*named) == index) else { return false };
+    let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
+    index > log.last_index() || log.entries.iter().any(|entry| entry.index == index && entry.term != term)
 }
 
 /// A segment with the positions of its entries' data, except the last record.
