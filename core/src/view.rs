@@ -1,7 +1,10 @@
 //! The committed state as reads, watches and the driver see it: immutable, shared, cheap to clone.
 use crate::{Member, MemberId, auth, lease, state::Tally, store, version::Version};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
-use detcd_proto::{etcdserverpb::AlarmMember, raftpb::ConfState};
+use detcd_proto::{
+    etcdserverpb::AlarmMember,
+    raftpb::{ConfState, Entry},
+};
 
 /// One frozen state of the cluster's data. Reads and watches work on it and never make the core wait.
 #[derive(Clone, Debug)]
@@ -49,6 +52,9 @@ pub struct StateUpdate {
     pub view: View,
     /// The changes since the last update, by revision, then sub-revision; none if the state was replaced.
     pub changes: Vec<store::Change>,
+    /// The entries that were applied since the last update or snapshot. Empty unless
+    /// [`Replica::begin_feed`](crate::Replica::begin_feed) was called.
+    pub entries: Vec<Entry>,
     /// A leader's snapshot has replaced the state: the changes since the view before are not known one by one.
     pub is_jump: bool,
     pub raft_status: RaftStatus,

@@ -3,11 +3,11 @@
 //! The backend holds the entries up to its consistent index, the log those after it. Members up to etcd 3.5
 //! published their names and URLs to the v2 store alone. Every committed entry is applied here, so that the new log
 //! begins after them.
-use super::{Loaded, LogPosition, MemberFiles, snap};
+use super::{Loaded, LogPosition, MemberFiles, replay::apply_entry, snap};
 use crate::{
     ClusterId, Config, Member, MemberId, Span,
     raft::membership::{Membership, widened},
-    state::{Event, State, v2_published},
+    state::{State, v2_published},
     wal,
 };
 use alloc::{
@@ -100,25 +100,15 @@ pub fn apply_entries<'a>(
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Result<(), String> {
     let mut changes = Vec::new();
-    let mut membership = Membership::of(&log_position.conf_state);
+    log_position.conf_state = Membership::of(&log_position.conf_state).conf_state();
     for entry in entries {
-        (log_position.index, log_position.term) = (entry.index, entry.term);
         if is_v2_write(entry) {
-            continue;
-        }
-        let applied = state.apply(entry, &mut changes);
-        changes.clear();
-        match applied.event {
-            Event::Unsupported(why) => {
-                return Err(format!("entry {} of the log cannot be carried out: {why}", entry.index));
-            }
-            Event::Membership(change) => {
-                membership = membership.changed(&widened(&change)).map_err(|why| why.to_string())?;
-            }
-            _ => {}
+            (log_position.index, log_position.term) = (entry.index, entry.term);
+        } else {
+            apply_entry(state, log_position, entry, &mut changes)?;
+            changes.clear();
         }
     }
-    log_position.conf_state = membership.conf_state();
     Ok(())
 }
 

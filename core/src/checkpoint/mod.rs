@@ -6,7 +6,7 @@
 //! - `sums` verifies a checkpoint: it has the checksums by which flipped bits are noticed.
 //! - [`snap`] is the small file that gives an image's place in the log.
 //! - `new_cluster` restores a snapshot as a new cluster, `adopt` takes over etcd's data directory, `salvage` saves
-//!   what damage has left.
+//!   what damage has left, `replay` applies entries to a loaded state.
 //!
 //! An image depends on the applied entries alone: members with the same applied index write the same pairs, however
 //! far each is with removing compacted revisions.
@@ -21,6 +21,7 @@ mod loader;
 mod locate;
 mod new_cluster;
 mod page;
+mod replay;
 mod salvage;
 pub mod snap;
 mod sums;
@@ -44,6 +45,7 @@ pub use loaded::{Loaded, Loading};
 pub use loader::{Damage, Loader, Sink, Walk};
 pub use locate::{Located, Locating, Locator};
 pub use new_cluster::{MemberFiles, new_cluster};
+pub use replay::Replay;
 pub use salvage::{Lost, Salvaged, members_in_log, salvage, voters_in_log};
 pub use sums::{Beginning, Summing, Sums};
 

@@ -24,11 +24,14 @@ impl Replica {
             if entries.is_empty() {
                 return;
             }
-            for entry in &entries {
+            for entry in entries {
                 left = left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));
-                self.apply(now, entry, effects);
+                self.apply(now, &entry, effects);
                 if self.is_halted {
                     return;
+                }
+                if let Some(feed) = &mut self.feed {
+                    feed.push(entry);
                 }
             }
             if left == 0 {

@@ -204,6 +204,7 @@ impl Replica {
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
+            feed: None,
             update: None,
             is_dirty: true,
             has_jumped: false,

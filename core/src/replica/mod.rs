@@ -49,12 +49,13 @@ use crate::{
     raft::{Raft, trace::Step},
     state::{State, Tally},
     store::Change,
+    wal::LearnerLimit,
 };
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 pub use boot::Recovered;
 use checkpoints::Checkpoints;
 use compactor::Compactor;
-use detcd_proto::raftpb::MessageType;
+use detcd_proto::raftpb::{Entry, MessageType};
 use ids::Ids;
 use install::Install;
 use persist::{Persist, Purpose};
@@ -113,6 +114,8 @@ pub struct Replica {
     changes: Vec<Change>,
     replies: Vec<(Ticket, Outcome)>,
     notes: Vec<Note>,
+    /// The entries that were applied in this turn, if something reads them.
+    feed: Option<Vec<Entry>>,
     update: Option<Arc<StateUpdate>>,
     /// The next state update differs from the last.
     is_dirty: bool,
@@ -273,7 +276,15 @@ impl Replica {
         self.raft.take_steps()
     }
 
-    /// Raft's state, for checkers.
+    /// State updates carry their entries from now on. Returns the applied entries that are still in memory, and the limits
+    /// under which this member adds learners.
+    pub fn begin_feed(&mut self) -> (Vec<Entry>, Vec<LearnerLimit>) {
+        self.feed = Some(Vec::new());
+        let applied = self.raft.entries().take_while(|entry| entry.index <= self.applied);
+        (applied.cloned().collect(), self.state.members.limits())
+    }
+
+    /// Raft's state, for checkers and the feed.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -291,6 +302,7 @@ impl Replica {
             _ => Arc::new(StateUpdate {
                 view: self.view(),
                 changes: Vec::new(),
+                entries: Vec::new(),
                 is_jump: false,
                 raft_status,
                 log_position: self.log_position(),

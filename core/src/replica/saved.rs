@@ -44,6 +44,7 @@ impl Saved for Replica {
             changes: _,
             replies: _,
             notes: _,
+            feed: _,
             update,
             is_dirty,
             has_jumped,
@@ -134,6 +135,7 @@ impl Saved for Replica {
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
+            feed: None,
             update: None,
         };
         // The next turn publishes if its status differs from the last one that was published.

@@ -143,6 +143,7 @@ impl Replica {
         let update = Arc::new(StateUpdate {
             view: self.view(),
             changes,
+            entries: self.feed.as_mut().map(core::mem::take).unwrap_or_default(),
             is_jump,
             raft_status,
             log_position: self.log_position(),

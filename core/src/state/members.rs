@@ -36,6 +36,12 @@ impl Members {
         self.earlier_limits = limits;
     }
 
+    /// The limits for all entries, ascending.
+    pub fn limits(&self) -> Vec<LearnerLimit> {
+        let current = LearnerLimit { upto: u64::MAX, max: self.learners_max as u64 };
+        self.earlier_limits.iter().copied().chain([current]).collect()
+    }
+
     fn learners_max_at(&self, index: u64) -> usize {
         let earlier = self.earlier_limits.iter().find(|limit| index <= limit.upto);
         earlier.map_or(self.learners_max, |limit| usize::try_from(limit.max).unwrap_or(usize::MAX))

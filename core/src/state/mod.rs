@@ -134,6 +134,14 @@ impl State {
         }
     }
 
+    /// Changes the shortest lease, in seconds, as a start with another election timeout does.
+    pub fn set_lease_ttl_min(&mut self, ttl_min: i64) {
+        if ttl_min > self.lease_ttl_min {
+            self.leases.raise_ttls(ttl_min);
+        }
+        self.lease_ttl_min = ttl_min;
+    }
+
     pub fn tally_mut(&mut self) -> &mut Tally {
         Arc::make_mut(&mut self.tally)
     }

@@ -209,6 +209,7 @@ fn update(store: &Store, leases: Table, applied: u64) -> StateUpdate {
             downgrade: None,
         },
         changes: Vec::new(),
+        entries: Vec::new(),
         is_jump: false,
         raft_status: RaftStatus { applied, ..RaftStatus::default() },
         log_position: Default::default(),

@@ -115,6 +115,7 @@ fn state_update(
     Arc::new(StateUpdate {
         view: view(store),
         changes,
+        entries: Vec::new(),
         is_jump,
         raft_status: RaftStatus { leader, ..RaftStatus::default() },
         log_position: Default::default(),

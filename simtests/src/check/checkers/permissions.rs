@@ -193,6 +193,7 @@ mod tests {
         StateUpdate {
             view,
             changes: Vec::new(),
+            entries: Vec::new(),
             is_jump: false,
             raft_status: RaftStatus::default(),
             log_position: Default::default(),

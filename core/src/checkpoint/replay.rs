@@ -1,0 +1,74 @@
+//! Applies committed entries to a loaded state, without clock, leader or quota.
+use super::{Loaded, LogPosition, View, adopt::permissive_config};
+use crate::{
+    raft::membership::{Membership, widened},
+    state::{Event, State},
+    store::Change,
+    wal::LearnerLimit,
+};
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry};
+
+#[derive(Clone, Debug)]
+pub struct Replay {
+    state: State,
+    log_position: LogPosition,
+}
+
+impl Replay {
+    pub fn new(loaded: Loaded) -> Replay {
+        let state = State::from_view(&permissive_config(&Metadata::default()), loaded.view);
+        Replay { state, log_position: loaded.log_position }
+    }
+
+    /// Sets the two settings of a member on which the effect of an entry depends.
+    pub fn configure(&mut self, lease_ttl_min: i64, learner_limits: Vec<LearnerLimit>) {
+        self.state.set_lease_ttl_min(lease_ttl_min);
+        self.state.members.remember_limits(learner_limits);
+    }
+
+    /// Applies the next entry, and appends its events to `changes`.
+    pub fn apply(&mut self, entry: &Entry, changes: &mut Vec<Change>) -> Result<(), String> {
+        apply_entry(&mut self.state, &mut self.log_position, entry, changes)?;
+        while self.state.store.is_compacting() {
+            self.state.store.compact_step(usize::MAX);
+        }
+        Ok(())
+    }
+
+    pub fn view(&self) -> View {
+        self.state.view()
+    }
+
+    pub fn log_position(&self) -> &LogPosition {
+        &self.log_position
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.state.store.keyspace().revision()
+    }
+}
+
+pub(super) fn apply_entry(
+    state: &mut State,
+    log_position: &mut LogPosition,
+    entry: &Entry,
+    changes: &mut Vec<Change>,
+) -> Result<(), String> {
+    match state.apply(entry, changes).event {
+        Event::Unsupported(why) => {
+            return Err(format!("entry {} of the log cannot be carried out: {why}", entry.index));
+        }
+        Event::Membership(change) => {
+            let changed = Membership::of(&log_position.conf_state).changed(&widened(&change));
+            log_position.conf_state = changed.map_err(|why| why.to_string())?.conf_state();
+        }
+        _ => {}
+    }
+    (log_position.index, log_position.term) = (entry.index, entry.term);
+    Ok(())
+}
