@@ -172,6 +172,18 @@ const TOPICS: &[(&str, &[&str])] = &[
             "distributed-tracing-sampling-rate",
         ],
     ),
+    (
+        "Archive",
+        &[
+            "archive",
+            "archive-interval",
+            "archive-keep",
+            "archive-buffer-bytes",
+            "archive-cacert",
+            "archive-always",
+            "archive-restore",
+        ],
+    ),
     ("Recordings", &["record", "record-max-bytes", "record-max-age", "record-hashed-values"]),
     (
         "Accepted without effect",

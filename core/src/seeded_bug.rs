@@ -267,6 +267,18 @@ bugs! {
         "a member's election timeout is random, but the same for every election";
     ElectionTimerNotPostponed = "election_timer_not_postponed", "own", "":
         "with pre-vote, a follower campaigns although it hears its leader";
+    ArchiveRestoresNextEntry = "archive_restores_next_entry", "own", "":
+        "a restore also applies the first entry behind its target";
+    ArchiveTrustsIndex = "archive_trusts_index", "own", "":
+        "a leader continues an archive that ends at an index it has, without comparing the entry";
+    ArchiveSkipsUnconfirmed = "archive_skips_unconfirmed", "own", "":
+        "the next file of the archive is begun although the upload of the last one failed";
+    ArchiveExpiresBase = "archive_expires_base", "own", "":
+        "retention removes every old full copy, also the one that younger entries need";
+    FeedEmptyAfterRestart = "feed_empty_after_restart", "own", "":
+        "a restarted member does not offer the entries of its log to the archive";
+    ArchiveRestoresNoLeases = "archive_restores_no_leases", "own", "":
+        "a restore skips the grants of leases, as one from watch events does";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -1,6 +1,7 @@
 //! Starts the effects of a turn without waiting for them. Results come back as inputs.
 use crate::{
     Fault, Net, Runtime,
+    archiver::Feeder,
     checkpoint_writer::Order,
     credentials::Credentials,
     latch::Latch,
@@ -39,6 +40,7 @@ pub struct EffectExecutor<R: Runtime> {
     pub versions: Mailbox<()>,
     /// The last term in which this member led.
     pub led: u64,
+    pub feeder: Option<Feeder>,
     /// The turn whose effects are executed.
     pub turn: Turn,
 }
@@ -73,6 +75,9 @@ impl<R: Runtime> EffectExecutor<R> {
                     self.led = raft_status.term;
                     // A full mailbox already has the wake-up.
                     self.versions.push(()).ok();
+                }
+                if let Some(feeder) = &mut self.feeder {
+                    feeder.publish(&self.rt, &update, self.turn.begun);
                 }
                 self.latest_state.publish(update, |update| self.watch_hubs.publish(update));
             }

@@ -3,11 +3,12 @@
 //!
 //! `turn` calls the core, and `effect_executor` starts the effects. `log_writer`, `checkpoint_writer`, `snapshot_transfer`
 //! and `peers` report what disk and network have done. `front` has one method for each call of a client. `watch_hubs` serves
-//! watchers. Nothing here decides anything about Raft, leases or keys.
+//! watchers, and `archiver` uploads what was applied. Nothing here decides anything about Raft, leases or keys.
 //!
 //! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
 
+mod archiver;
 mod checkpoint_files;
 mod checkpoint_writer;
 #[cfg(feature = "conformance")]
@@ -44,6 +45,7 @@ mod watch_hubs;
 #[cfg(test)]
 mod woken;
 
+pub use archiver::{ArchiveMeters, ArchiveSettings, ArchiveStatus, Archiving};
 pub use credentials::{Authentication, Caller, Signer, Tokens};
 pub use front::{
     election::Observation,

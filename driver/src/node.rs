@@ -1,6 +1,7 @@
 //! Assembles a member from the core and a runtime. [`Node`] is the handle to it.
 use crate::{
     Fault, Level, Runtime, Step,
+    archiver::{self, Archiver, Feeder},
     checkpoint_writer::{self, CheckpointWriter},
     corruption,
     credentials::{Authentication, Caller, Credentials},
@@ -53,6 +54,7 @@ pub(crate) struct Inner<R: Runtime> {
     pub trusted: Latch,
     pub inbound_streams: transfer::InboundStreams,
     size_probe: SizeProbe,
+    pub archiver: Option<Arc<Archiver>>,
 }
 
 /// The lengths of a member's queues.
@@ -150,6 +152,14 @@ async fn assemble<R: Runtime>(
     }
     let first = replica.update();
     versions::check(rt, config.me.id, &first.view).await?;
+    let (feeder, archiver) = rt
+        .archiving()
+        .map(|archiving| {
+            let feeder = Feeder::new(rt, &mut replica, archiving.settings);
+            let archiver = Arc::new(Archiver::new(archiving, feeder.feed()));
+            (feeder, archiver)
+        })
+        .unzip();
     let hub_config = HubConfig {
         progress_interval: config.watch_progress_interval,
         election_timeout: config.election_timeout,
@@ -182,6 +192,7 @@ async fn assemble<R: Runtime>(
         trusted: Latch::default(),
         inbound_streams: transfer::InboundStreams::default(),
         size_probe: SizeProbe::default(),
+        archiver,
     });
     let node = Node(inner, Caller::default());
     let executor = EffectExecutor {
@@ -202,6 +213,7 @@ async fn assemble<R: Runtime>(
         released: node.0.released.clone(),
         versions: Mailbox::bounded(1),
         led: 0,
+        feeder,
         turn: Turn::default(),
     };
     let ended = node.0.stopped.clone();
@@ -228,6 +240,7 @@ async fn assemble<R: Runtime>(
     } else {
         node.0.trusted.open();
     }
+    archiver::start(&node);
     let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
     node.0.meters.recording.set(u64::from(recorder.is_some()));
     let size_probe = node.0.size_probe.clone();
@@ -367,7 +380,11 @@ impl<R: Runtime> Node<R> {
             // The other members answer a removed one no more.
             self.0.expelled.or_open(pending.drained().or_open(timeout)).await;
         }
+        self.0.archiver.iter().for_each(|archiver| archiver.close());
         self.transfer_leadership_at_stop().await;
+        if let Some(archiver) = &self.0.archiver {
+            archiver.wait_for_end(rt).await;
+        }
         pending.stop(if refuses_proposed { &ClientError::Stopped } else { &ClientError::Timeout });
         self.0.stopping.open();
         self.0.inbox.close();

@@ -1,7 +1,7 @@
 //! The ports: what a runtime supplies. A runtime makes no decisions. The `conformance` feature has a test suite for
 //! them.
 use crate::{
-    Milestone,
+    Archiving, Milestone,
     pipe::{Ack, PipeOut},
     recorder::Recording,
 };
@@ -69,6 +69,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// Where to record the turns of this member's core, if that is wanted. Asked once, at the start.
     fn recording(&self) -> Option<Recording> {
+        None
+    }
+    /// Where this member archives its entries, if that is wanted. Asked once, at the start.
+    fn archiving(&self) -> Option<Archiving> {
         None
     }
     /// The steps of a turn, before its effects.

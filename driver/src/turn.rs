@@ -76,6 +76,9 @@ impl<R: Runtime> Turns<R> {
         if self.repeats {
             self.repeat_turn(begun);
         }
+        if let Some(feeder) = &mut self.executor.feeder {
+            feeder.after_turn(&self.executor.rt, &self.replica);
+        }
         self.size_probe.answer(|| sizes_of(&self.replica));
         let steps = self.replica.take_raft_steps();
         if !steps.is_empty() {

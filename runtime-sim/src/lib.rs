@@ -43,7 +43,7 @@ pub use net::SimNet;
 pub use nodes::{Nodes, client_url, founder, peer_url};
 pub use oneshot::{Receiver, Sender, oneshot};
 pub use panics::{note_panics, panic_text};
-pub use runtime::{Boot, Sim};
+pub use runtime::{Boot, Sim, wall_nanos};
 pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};
 pub use world::{MakeRecording, Observer, Setup, Violation, World, WorldHandle};

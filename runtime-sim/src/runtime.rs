@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment, Replica, raft::trace::Step};
-use detcd_driver::{Fault, Level, Milestone, Runtime, recorder::Recording};
+use detcd_driver::{Archiving, Fault, Level, Milestone, Runtime, recorder::Recording};
 use std::{
     future::{Future, pending},
     pin::Pin,
@@ -21,6 +21,11 @@ const WALL_ORIGIN_NS: u64 = 1_767_225_600_000_000_000;
 
 /// How long hashing a password takes.
 const HASHING_NS: u64 = 50_000_000;
+
+/// The wall clock of a machine, in nanoseconds since 1970.
+pub fn wall_nanos(world: &World, member: Slot) -> u64 {
+    WALL_ORIGIN_NS + world.clock_of(member).wall_ns(world.now())
+}
 
 /// Starts a member's process. Err halts the member.
 pub type Boot = Arc<dyn Fn(Sim) -> Pin<Box<dyn Future<Output = Result<(), Fault>> + Send>> + Send + Sync>;
@@ -105,7 +110,7 @@ impl Runtime for Sim {
     }
 
     fn wall_nanos(&self) -> u64 {
-        self.handle.enter(|world| WALL_ORIGIN_NS + world.clock_of(self.life.member).wall_ns(world.now()))
+        self.handle.enter(|world| wall_nanos(world, self.life.member))
     }
 
     fn entropy(&self) -> u64 {
@@ -170,6 +175,11 @@ impl Runtime for Sim {
     fn recording(&self) -> Option<Recording> {
         let record_life = self.handle.enter(|world| world.record_life.clone());
         record_life.map(|record| record(self.life.member))
+    }
+
+    fn archiving(&self) -> Option<Archiving> {
+        let archive = self.handle.enter(|world| world.archive.clone());
+        archive.map(|archive| archive(self.life.member))
     }
 
     fn raft_stepped(&self, steps: &[Step]) {

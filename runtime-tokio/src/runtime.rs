@@ -11,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment};
-use detcd_driver::{Fault, Level, Runtime, Step, recorder::Recording};
+use detcd_driver::{Archiving, Fault, Level, Runtime, Step, recorder::Recording};
 use std::{future::Future, hash::BuildHasher as _, sync::Arc};
 
 /// Clock, disk, network and threads. Cheap to clone.
@@ -25,17 +25,24 @@ struct Shared {
     reactors: Arc<Reactors>,
     hashers: Hashers,
     recorder: Option<Recorder>,
+    archiving: Option<Archiving>,
 }
 
 impl Tokio {
     pub fn new(disk: DataDir, net: Net, reactors: Arc<Reactors>) -> Tokio {
-        Tokio::recorded(disk, net, reactors, None)
+        Tokio::of_server(disk, net, reactors, None, None)
     }
 
-    /// A runtime with a recorder for the member that starts on it.
-    pub fn recorded(disk: DataDir, net: Net, reactors: Arc<Reactors>, recorder: Option<Recorder>) -> Tokio {
+    /// A runtime with a recorder and an archive for the member that starts on it.
+    pub fn of_server(
+        disk: DataDir,
+        net: Net,
+        reactors: Arc<Reactors>,
+        recorder: Option<Recorder>,
+        archiving: Option<Archiving>,
+    ) -> Tokio {
         let (clock, hashers) = (Clock::start(), Hashers::default());
-        Tokio(Arc::new(Shared { clock, disk, net, reactors, hashers, recorder }))
+        Tokio(Arc::new(Shared { clock, disk, net, reactors, hashers, recorder, archiving }))
     }
 
     pub fn reactors(&self) -> &Reactors {
@@ -117,6 +124,10 @@ impl Runtime for Tokio {
 
     fn recording(&self) -> Option<Recording> {
         self.0.recorder.as_ref().map(Recorder::recording)
+    }
+
+    fn archiving(&self) -> Option<Archiving> {
+        self.0.archiving.clone()
     }
 
     fn note_steps(&self, ended: &[(Step, Moment)]) {

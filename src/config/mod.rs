@@ -1,4 +1,5 @@
 //! The server's settings: command line, `ETCD_*` variables, and the core's configuration from them.
+pub mod archive;
 mod auth;
 pub mod check;
 mod discovery;
@@ -149,6 +150,13 @@ pub const FLAGS: &[Flag] = flags! {
     "log-level" Level "info" "debug, info, warn, error, panic or fatal";
     "audit-log" Text "" "file for one JSON line per call of a client; stdout and stderr work too; empty for none";
     "audit-log-rotation-config-json" Text "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}" "when the audit log is rotated, as in log-rotation-config-json";
+    "archive" Text "" "continuous backup to s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///PATH; give it to every member";
+    "archive-interval" Duration "5s" "time that a write waits for others to share its upload";
+    "archive-keep" Duration "720h" "time for which every moment can be restored; at least 1h, 0 keeps everything";
+    "archive-buffer-bytes" Unsigned "67108864" "memory for the newest entries, which bridge an outage of the store or a change of the leader";
+    "archive-cacert" Text "" "further authorities that the store's certificate is verified against";
+    "archive-always" Switch "false" "upload also while another member leads, for example one without an archive";
+    "archive-restore" Switch "false" "begin with the archive's newest state if the data directory is empty; only for a cluster of one member";
     "record" Text "" "directory for a recording of all that the core of this member is given, for etcdsim replay; empty for none";
     "record-max-bytes" Unsigned "1073741824" "size at which the oldest part of the recording is removed; several times that of the data";
     "record-max-age" Duration "0s" "age at which a part of the recording is removed; 0 for none";
@@ -302,6 +310,7 @@ pub struct Settings {
     pub slow_apply: Duration,
     pub memory_mlock: bool,
     pub observation: Observation,
+    pub archive: Option<archive::Archive>,
     pub gates: Gates,
     pub unsafe_no_fsync: bool,
 }
@@ -394,6 +403,7 @@ impl Settings {
             slow_apply: values.duration("warning-apply-duration"),
             memory_mlock: values.switch("memory-mlock"),
             observation: Observation::from_values(values)?,
+            archive: archive::Archive::from_values(values)?,
             gates: Gates::parse(values.text("feature-gates"))?,
             unsafe_no_fsync: values.switch("unsafe-no-fsync"),
         };
@@ -431,7 +441,7 @@ impl Settings {
                 "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MS_MAX}ms"
             ));
         }
-        Ok(())
+        self.archive.as_ref().map_or(Ok(()), |archive| archive.check(self))
     }
 
     /// The members in `--initial-cluster`, ascending by ID. Errors have etcd's texts.

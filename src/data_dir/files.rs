@@ -212,6 +212,14 @@ fn write_by(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Resu
     })
 }
 
+/// A file in this folder that has no name, so that it goes when the process ends.
+pub fn scratch(folder: &Path) -> Result<File, String> {
+    let path = free_name(folder, &format!(".detcd-scratch-{}", std::process::id()));
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
+    let file = file.map_err(|error| describe("create a file in", folder, &error))?;
+    remove(&path, fs::remove_file).map(|()| file)
+}
+
 /// Makes the folder's entries durable.
 pub fn sync_folder(path: &Path) -> Result<(), String> {
     open(path)?.sync_all().map_err(|error| describe("sync", path, &error))

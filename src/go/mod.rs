@@ -6,6 +6,7 @@ mod path_error;
 mod process;
 mod quote;
 mod size;
+mod time;
 mod words;
 
 #[cfg(test)]
@@ -17,4 +18,5 @@ pub use path_error::describe;
 pub use process::signal;
 pub use quote::{quote, unquote};
 pub use size::human_size;
+pub use time::format_time;
 pub use words::split_words;

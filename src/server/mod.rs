@@ -3,6 +3,7 @@ mod forcing;
 pub mod listen;
 mod notices;
 pub mod run;
+mod self_restore;
 
 use crate::{
     config::{self, Environment, EnvironmentError, FLAGS, Gates, Settings, UsageError, Values, file::File},

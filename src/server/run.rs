@@ -2,10 +2,10 @@
 use super::{
     forcing::Forcing,
     listen::{Listeners, asynchronous, sockets},
-    notices,
+    notices, self_restore,
 };
 use crate::{
-    config::{self, Settings},
+    config::{self, Settings, archive::Archive},
     data_dir::{import, wal_dir},
     discovery::{self, DiscoveredCluster},
     go::format_duration,
@@ -101,6 +101,8 @@ pub async fn start(
     };
     // The import needs the lock of this file, which the member takes over afterwards.
     disk.release_backend();
+    let archiving = settings.archive.as_ref().map(Archive::archiving).transpose()?;
+    self_restore::restore_if_empty(settings).await?;
     import::in_place(folder, settings.wal_dir.as_deref(), is_copy, &dialer).await?;
     let mut backend = import::backend_file(folder, false)?;
     let owner = detcd_driver::owner(&disk).await.map_err(located)?;
@@ -150,7 +152,7 @@ pub async fn start(
     }
     let net = Net::new(identity, dialer, reactors.first().clone());
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
-    let runtime = Tokio::recorded(disk, net.clone(), reactors.clone(), recorder.clone());
+    let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     let node = detcd_runtime_tokio::start(runtime, config, authentication).await.map_err(located)?;
     drop(working);
     notices::log_limits(settings);

@@ -1,6 +1,7 @@
 //! All integration tests of this package except `three_members`, in one program to save link time.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod archive;
 mod auth;
 mod authorities;
 mod catch_up;

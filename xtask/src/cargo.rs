@@ -17,6 +17,7 @@ pub const ALL_FEATURES: &[&str] = &[
 /// Crates that dominate the run time of a simulation. Tests and simulator use them optimised; the others take longer to
 /// optimise than to run.
 const HOT: &[&str] = &[
+    "detcd-archive",
     "detcd-core",
     "detcd-driver",
     "detcd-proto",

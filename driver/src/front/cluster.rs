@@ -27,6 +27,12 @@ impl<R: Runtime> Node<R> {
         if peer_urls.is_empty() || peer_urls.iter().any(|url| urls::check(url).is_err()) {
             return Err(ClientError::MemberBadURLs);
         }
+        if self.0.archiver.as_ref().is_some_and(|archiver| archiver.archiving.settings.stays_alone) {
+            // The archive may lack the addition when this member restores itself, and the new member would live on.
+            return Err(ClientError::NotBuilt(
+                "a second member with --archive-restore; restart without that flag",
+            ));
+        }
         peer_urls.sort_unstable();
         let id = MemberId::of_added(&peer_urls, self.wall_secs());
         let is_learner = request.is_learner;

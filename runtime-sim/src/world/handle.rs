@@ -63,6 +63,7 @@ impl WorldHandle {
             over: false,
             is_calm: false,
             record_life: None,
+            archive: None,
             traces_raft: false,
             only_checker: None,
         };
@@ -227,6 +228,7 @@ impl WorldHandle {
             }
             left.push(Box::new(world.take_deferred()));
             left.push(Box::new(world.boot.take()));
+            left.push(Box::new(world.archive.take()));
             left.push(Box::new(std::mem::take(&mut world.observers)));
             left.push(Box::new(world.timers.take_all()));
             left

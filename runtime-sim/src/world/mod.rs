@@ -25,7 +25,7 @@ use crate::{
 };
 use detcd_core::MemberId;
 use detcd_driver::{
-    Arrival, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, pipe::PipeIn, recorder::Recording,
+    Archiving, Arrival, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, pipe::PipeIn, recorder::Recording,
 };
 use observers::Observers;
 use std::{
@@ -198,6 +198,8 @@ pub struct World {
     pub is_calm: bool,
     /// Members that start from now on are recorded.
     pub record_life: Option<MakeRecording>,
+    /// Members that start from now on write to this archive.
+    pub archive: Option<Arc<dyn Fn(Slot) -> Archiving + Send + Sync>>,
     /// Members that start from now on show every step of Raft.
     pub traces_raft: bool,
     /// Violations by other checkers are ignored.

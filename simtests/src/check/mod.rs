@@ -1,4 +1,5 @@
 //! The checks of a run. They observe the world, and report violations.
+pub(crate) mod archive;
 pub mod checkers;
 pub mod invariants;
 pub mod leaks;

@@ -1,5 +1,6 @@
 //! The plan of a run: the cluster, its world, its clients, and what goes wrong when. Drawn from the seed before the run
 //! begins (`draw`), and plain data: a plan can be printed, saved, shrunk and run again.
+pub mod archive;
 pub mod auto_compaction;
 pub mod branch;
 pub mod burst;
@@ -19,6 +20,7 @@ pub mod token;
 pub mod watch;
 
 use self::{
+    archive::Archive,
     branch::Branches,
     burst::Burst,
     clients::{ClientSettings, Contest},
@@ -101,6 +103,8 @@ pub struct Plan {
     pub checks_leaks: bool,
     #[serde(default)]
     pub crowd: Option<Crowd>,
+    #[serde(default)]
+    pub archive: Option<Archive>,
 }
 
 impl Plan {
@@ -192,6 +196,10 @@ impl fmt::Display for Plan {
         }
         if let Some(crowd) = self.crowd {
             writeln!(f, "crowd     {crowd}")?;
+        }
+        if let Some(archive) = &self.archive {
+            writeln!(f, "archive   {archive}")?;
+            writeln!(f, "store     {}", archive.store)?;
         }
         if self.checks_leaks {
             writeln!(f, "leaks     are looked for at the end")?;

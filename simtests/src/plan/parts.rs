@@ -1,7 +1,7 @@
 //! The parts of a plan that a run can do without, and the search for those that a failure needs.
 use super::{
-    Plan, UNBOUNDED_BYTES, auto_compaction::AutoCompaction, burst::Burst, faults::FinalFault,
-    settings::COMPACTION_BATCH,
+    Plan, UNBOUNDED_BYTES, archive::StoreFaults, auto_compaction::AutoCompaction, burst::Burst,
+    faults::FinalFault, settings::COMPACTION_BATCH,
 };
 use detcd_core::{Limits, Span};
 use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 23] = [
+pub const SETTINGS: [Setting; 25] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -81,6 +81,10 @@ pub const SETTINGS: [Setting; 23] = [
     setting("a client that tries requests without the right", |plan| plan.has_intruder = false),
     setting("a check for leaks", |plan| plan.checks_leaks = false),
     setting("a crowd of writers", |plan| plan.crowd = None),
+    setting("an archive", |plan| plan.archive = None),
+    setting("a store that is slow or fails", |plan| {
+        plan.archive.iter_mut().for_each(|archive| archive.store = StoreFaults::NONE);
+    }),
 ];
 
 /// Everything that can be left out of a plan.

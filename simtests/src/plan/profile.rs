@@ -26,10 +26,12 @@ pub enum Profile {
     Restore,
     /// Large values, checkpoints and compactions.
     Values,
+    /// The plans of `All`, each with an archive.
+    Archive,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 11] = [
+    pub const ALL: [Profile; 12] = [
         Profile::All,
         Profile::Swarm,
         Profile::Quick,
@@ -41,19 +43,20 @@ impl Profile {
         Profile::Space,
         Profile::Restore,
         Profile::Values,
+        Profile::Archive,
     ];
 
     /// The version of the meaning of seeds, which tokens name. The default profile has its own, so that it can gain
     /// faults while released tokens stay valid. Raise it whenever its plans are drawn in another way.
     pub const fn version(self) -> u32 {
-        const OF_ALL: u32 = 7;
+        const OF_ALL: u32 = 8;
         const RELEASED: u32 = 7;
-        if matches!(self, Profile::All) { OF_ALL } else { RELEASED }
+        if matches!(self, Profile::All | Profile::Archive) { OF_ALL } else { RELEASED }
     }
 
     /// Whether seeds keep the plans that they had in the first release.
     pub const fn keeps_meaning(self) -> bool {
-        !matches!(self, Profile::All | Profile::Space | Profile::Restore | Profile::Values)
+        !matches!(self, Profile::All | Profile::Space | Profile::Restore | Profile::Values | Profile::Archive)
     }
 
     pub const fn name(self) -> &'static str {
@@ -69,6 +72,7 @@ impl Profile {
             Profile::Space => "space",
             Profile::Restore => "restore",
             Profile::Values => "values",
+            Profile::Archive => "archive",
         }
     }
 
@@ -87,6 +91,7 @@ impl Profile {
                 "a restored snapshot, imported directories or one surviving member, and members that change"
             }
             Profile::Values => "large values, which move to checkpoints during compactions, and short logs",
+            Profile::Archive => "the plans of `all`, each with an archive on a store that fails",
         }
     }
 }

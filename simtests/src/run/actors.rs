@@ -18,7 +18,7 @@ use crate::{
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 13] = [
+const ACTORS: [fn(&Harness); 14] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -32,6 +32,7 @@ const ACTORS: [fn(&Harness); 13] = [
     lease_keepers,
     intruder,
     crowd,
+    archive_sampler,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
@@ -151,5 +152,11 @@ fn crowd(harness: &Harness) {
     if let Some(crowd) = harness.plan.crowd {
         let client = CrowdClient { client: harness.client(CROWD), crowd, keys: harness.plan.keys };
         harness.cluster.handle().spawn(client.work());
+    }
+}
+
+fn archive_sampler(harness: &Harness) {
+    if let Some(archive) = harness.archive.clone() {
+        harness.cluster.handle().spawn(archive.sample(harness.cluster.clone(), harness.plan.storm_ns));
     }
 }

@@ -2,6 +2,7 @@
 //! heard all there is to hear. To add a check, write a function that does it, and list it.
 use super::{actors::FIRST_WATCHER, harness::Harness, model_origin};
 use crate::{
+    check::archive,
     check::checkers::{self, watches},
     check::leaks::Leaks,
     check::pace::{self, Pace},
@@ -21,7 +22,7 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 16] = [
+const CHECKS: [Check; 17] = [
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
     |run| Box::pin(members_can_change(run)),
@@ -37,6 +38,7 @@ const CHECKS: [Check; 16] = [
     |run| Box::pin(ready(named("turns", run.lock_grants.granted(&run.revisions.records())))),
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
+    |run| Box::pin(archive_restores(run)),
     // Last, because it ends the watchers and steps the clocks.
     |run| Box::pin(nothing_leaks(run)),
 ];
@@ -302,6 +304,16 @@ async fn watchers_heard_everything(run: &FinalChecks<'_>) -> Option<Finding> {
 
 async fn compactions_end(run: &FinalChecks<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
+}
+
+async fn archive_restores(run: &FinalChecks<'_>) -> Option<Finding> {
+    let check = run.archive.as_ref()?;
+    let log = run.written_logs.log(&run.cluster);
+    let late = check.await_entries(&run.cluster).await;
+    named(
+        archive::CHECKER,
+        late.or_else(|| check.judge(&run.cluster, &run.model_comparison, log.as_ref()).err()),
+    )
 }
 
 async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {

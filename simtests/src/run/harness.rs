@@ -1,5 +1,6 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
+    check::archive::ArchiveCheck,
     check::checkers::{
         Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
         ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes, watches::NoBrokenWatch,
@@ -46,6 +47,7 @@ pub struct Harness {
     pub membership_unsure: Flag,
     pub traffic: Traffic,
     pub folders: Folders,
+    pub archive: Option<ArchiveCheck>,
 }
 
 impl Harness {
@@ -71,6 +73,7 @@ impl Harness {
             watch_histories.iter().for_each(WatchHistory::keep_streams);
         }
         Harness {
+            archive: plan.archive.as_ref().map(|archive| ArchiveCheck::new(plan.seed, archive, &cluster)),
             plan,
             cluster,
             revisions: ShownRevisions::new(recorder.clone()),

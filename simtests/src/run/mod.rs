@@ -286,6 +286,9 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     if plan.checks_leaks {
         world.add_observer(harness.folders.clone());
     }
+    if let Some(archive) = &harness.archive {
+        archive.begin(world);
+    }
     if let Some(initial_data) = initial_data {
         initial_data.write(world);
     }

@@ -1,4 +1,5 @@
 //! The simulated world of a run: the members, their clients, the operator and the faults.
+pub(crate) mod archive;
 pub mod client;
 pub mod cluster;
 pub(crate) mod flag;

@@ -1,7 +1,7 @@
 //! `etcdutl`: the offline tool for the files of stopped members, of detcd or etcd.
 
+mod archive;
 mod defrag;
-
 mod hashkv;
 mod import;
 mod lock;
@@ -49,6 +49,8 @@ enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     Hashkv(hashkv::HashKvArgs),
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
     Import(import::ImportArgs),
     Salvage(salvage::SalvageArgs),
     Migrate(migrate::MigrateArgs),
@@ -74,6 +76,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
         Some(Command::Defrag(args)) => args.run(utl.timeout),
         Some(Command::Snapshot(command)) => format().and_then(|format| command.run(format)),
         Some(Command::Hashkv(args)) => format().and_then(|format| args.run(format, utl.timeout)),
+        Some(Command::Archive(command)) => format().and_then(|format| command.run(format)),
         Some(Command::Import(args)) => args.run(),
         Some(Command::Salvage(args)) => args.run(),
         Some(Command::Migrate(args)) => args.run(utl.timeout),

@@ -5,15 +5,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use detcd_core::ClusterId;
-use detcd_core::checkpoint::{Image, new_cluster, snap};
+use detcd_core::checkpoint::{new_cluster, snap};
 
 use super::log;
 use crate::cli::Exit;
-use crate::data_dir::{files, wal_dir};
+use crate::data_dir::{files, restored};
 use crate::urls::{self, bootstrap};
-
-/// Default number of revisions to skip, more than the old cluster can have created after the snapshot.
-const SKIP: i64 = 1_000_000_000;
 
 /// Restores an etcd member snapshot to an etcd directory
 ///
@@ -82,7 +79,7 @@ impl RestoreArgs {
             Some(0) => Ok(None),
             Some(bump) => Ok(Some(bump)),
             None if self.keep_revisions => Ok(None),
-            None => Ok(Some(SKIP)),
+            None => Ok(Some(restored::SKIP)),
         }
     }
 
@@ -126,23 +123,7 @@ impl RestoreArgs {
             format!("cannot skip {} revisions: the revision would overflow", skip.unwrap_or_default())
         })?;
 
-        files::make_folder(&snaps)?;
-        files::make_folder(&wals)?;
-        // etcd's name for the file, so that etcd can start on the directory as well.
-        let image = Image::new(bootstrap.view, &bootstrap.log_position);
-        files::write_image(&snaps.join(snap::BACKEND), image)?;
-        let (name, bytes) = bootstrap.snap;
-        files::write(&snaps.join(name), &bytes)?;
-        files::sync_folder(&snaps)?;
-        // The log comes last: a folder without a log is not a member yet.
-        let (segment, bytes) = bootstrap.segment;
-        files::write(&wals.join(segment.file_name()), &bytes)?;
-        files::sync_folder(&wals)?;
-        // With the link, a start without `--wal-dir` finds the log, and a start with another log fails.
-        wal_dir::link_restored(&folder, &wals)?;
-        for above in [folder.join("member"), folder.clone()] {
-            files::sync_folder(&above)?;
-        }
+        restored::write_state(bootstrap, &snaps)?.write(&folder, &wals)?;
         log("info", "restored snapshot", &fields);
         Ok(())
     }

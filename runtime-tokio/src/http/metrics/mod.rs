@@ -1,6 +1,7 @@
 //! `/metrics` in Prometheus's text format, under etcd's names. Collects on request what the core, the driver and the
 //! runtime count while they work.
 mod absent;
+mod archive;
 mod family;
 mod member;
 mod process;
@@ -113,6 +114,7 @@ impl Metrics {
         member::add(&mut families, &self.node);
         member::add_links(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
+        archive::add(&mut families, &self.node);
         process::add(&mut families, self.started);
         absent::add(&mut families);
         self.add_expiries(&mut families);

@@ -96,6 +96,30 @@ impl ModelComparison {
         let mut samples = std::mem::take(&mut *self.samples.lock());
         samples.extend(last_states(cluster));
         samples.extend(checkpoints(cluster));
+        self.compare_samples(cluster, log, samples)
+    }
+
+    /// Like [`ModelComparison::compare`], for the snapshot files of these states. Each comes with its description.
+    pub fn compare_restored(
+        &self,
+        cluster: &Cluster,
+        log: &BTreeMap<u64, Entry>,
+        states: impl Iterator<Item = (String, View, LogPosition)>,
+    ) -> Result<u64, String> {
+        let sample = |(who, view, position): (String, View, LogPosition)| Sample {
+            index: position.index,
+            who,
+            state: State::Stored(stored(&view, &position)),
+        };
+        self.compare_samples(cluster, log, states.map(sample).collect())
+    }
+
+    fn compare_samples(
+        &self,
+        cluster: &Cluster,
+        log: &BTreeMap<u64, Entry>,
+        mut samples: Vec<Sample>,
+    ) -> Result<u64, String> {
         samples.sort_by_key(|sample| sample.index);
 
         let (mut model, mut applied) = self.first_model(cluster);

@@ -73,4 +73,5 @@ pub fn complete(plan: &mut Plan) {
     super::intruder::add(plan);
     super::flips::add(plan);
     super::leaks::add(plan);
+    super::archive::add_to_some(plan);
 }

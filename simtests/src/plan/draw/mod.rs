@@ -1,4 +1,5 @@
 //! Draws the plan of a seed. A change here changes the meaning of seeds: raise `Profile::version`.
+mod archive;
 mod areas;
 mod branch;
 mod burst;
@@ -46,6 +47,13 @@ impl Scale {
 impl Profile {
     /// The plan of a seed.
     pub fn plan(self, seed: u64, bugs: SeededBugs) -> Plan {
+        if self == Profile::Archive {
+            let mut plan = Profile::All.plan(seed, bugs);
+            if plan.archive.is_none() {
+                archive::add(&mut plan);
+            }
+            return plan;
+        }
         let mut plan = swarm::draw(seed, self, bugs);
         profiles::adapt(&mut plan, self, &mut Rng::split(seed, Concern::Plan, 1));
         let keeps_meaning = self.keeps_meaning();

@@ -16,7 +16,7 @@ const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
     match profile {
-        Profile::All => super::areas::adapt(plan),
+        Profile::All | Profile::Archive => super::areas::adapt(plan),
         Profile::Swarm | Profile::Quick => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),

@@ -56,6 +56,7 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         branches: Branches::NONE,
         checks_leaks: false,
         crowd: None,
+        archive: None,
     };
     if profile == Profile::All {
         size::shorten(&mut plan);

@@ -74,6 +74,11 @@ const RULES: &[Rule] = &[
     ),
     rule("leak", &[], "without clients, a member keeps only the items and files that it needs"),
     rule(
+        "archive",
+        &[Start],
+        "the archive gets every entry of one history, and restores the state after each",
+    ),
+    rule(
         "forgetful-vote",
         &[Start, Messages],
         "a member votes only for logs with the entries that it acknowledged",

@@ -1,0 +1,107 @@
+//! The changes of keys, with their users and times. Only a replay shows them: an entry may delete a range, or fail its comparison.
+use crate::{ChainId, Error, Scratch, Store, Timed, chains_of_one_cluster, walk::Walk};
+use detcd_core::{ClusterId, SeededBugs, store};
+use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
+use std::ops::{ControlFlow, RangeInclusive};
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub cluster: Option<ClusterId>,
+    pub prefix: Vec<u8>,
+    pub times: RangeInclusive<u64>,
+}
+
+pub enum Found<'a> {
+    Change(Change<'a>),
+    /// No chain has the changes between these times.
+    Gap {
+        since: u64,
+        until: u64,
+    },
+    /// An object cannot be read, for this reason. The changes up to the next full copy are missing.
+    Broken(String),
+}
+
+pub struct Change<'a> {
+    pub chain: ChainId,
+    pub entry: &'a Timed,
+    /// Empty without authentication, and for leases that expire.
+    pub user: &'a str,
+    /// The lease whose end deleted the key.
+    pub revoked: Option<i64>,
+    pub change: &'a store::Change,
+}
+
+/// Shows the changes to `visit`, chain by chain, until it breaks.
+pub async fn changes(
+    store: &dyn Store,
+    request: &Request,
+    scratch: &mut dyn Scratch,
+    visit: &mut (dyn FnMut(Found<'_>) -> ControlFlow<()> + Send),
+) -> Result<(), Error> {
+    let (since, until) = (*request.times.start(), *request.times.end());
+    let mut covered = None;
+    for mut chain in chains_of_one_cluster(store, request.cluster).await? {
+        let first = chain.copies.iter().rposition(|copy| copy.time < since).unwrap_or(0);
+        chain.list_files(store, chain.copies[first].index, None).await?;
+        let begun = chain.copies[0].time;
+        if let Some(end) = covered.filter(|end| *end < begun && *end < until && since < begun)
+            && visit(Found::Gap { since: end, until: begun }).is_break()
+        {
+            return Ok(());
+        }
+        covered = covered.max(Some(chain.end().time));
+        if chain.end().time < since {
+            continue;
+        }
+        let mut reached = 0;
+        for &copy in chain.copies[first..].iter().filter(|copy| copy.time <= until) {
+            if copy.index < reached {
+                continue;
+            }
+            let followed = match Walk::begin(store, &chain, copy, scratch, SeededBugs::NONE).await {
+                Ok(mut walk) => follow(&mut walk, chain.name.id, request, visit).await,
+                Err(error) => Err(error),
+            };
+            match followed {
+                Ok(ControlFlow::Continue(())) => break,
+                Ok(ControlFlow::Break(())) => return Ok(()),
+                Err(Error::Broken { why, last }) => {
+                    reached = last.map_or(reached, |last| last.index + 1);
+                    if visit(Found::Broken(why)).is_break() {
+                        return Ok(());
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn follow(
+    walk: &mut Walk<'_>,
+    chain: ChainId,
+    request: &Request,
+    visit: &mut (dyn FnMut(Found<'_>) -> ControlFlow<()> + Send),
+) -> Result<ControlFlow<()>, Error> {
+    let mut changes = Vec::new();
+    while walk.peek().await?.is_some_and(|(time, _)| time <= *request.times.end()) {
+        changes.clear();
+        let entry = walk.apply(&mut changes)?;
+        changes.retain(|change| change.record.key().starts_with(&request.prefix));
+        if changes.is_empty() || !request.times.contains(&entry.time) {
+            continue;
+        }
+        let decoded =
+            InternalRaftRequest::decode(entry.entry.data.clone().unwrap_or_default()).unwrap_or_default();
+        let user = decoded.header.as_ref().map_or("", |header| &header.username);
+        let revoked = decoded.lease_revoke.as_ref().map(|revoke| revoke.id);
+        for change in &changes {
+            if visit(Found::Change(Change { chain, entry: &entry, user, revoked, change })).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}

@@ -1,0 +1,22 @@
+//! Objects are gzip files, whose checksum and length show damage.
+use bytes::Bytes;
+use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
+use std::io::{Read as _, Write as _};
+
+/// No object is this long when it is unpacked; a longer one is damaged and must not fill the memory.
+const UNPACKED_BYTES_MAX: u64 = 2 << 30;
+
+pub fn pack(bytes: &[u8]) -> Bytes {
+    // The member that compresses also leads.
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("a Vec grows as needed").into()
+}
+
+pub fn unpack(packed: &[u8]) -> Result<Vec<u8>, String> {
+    let (mut decoder, mut bytes) = (GzDecoder::new(packed).take(UNPACKED_BYTES_MAX), Vec::new());
+    decoder.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if decoder.limit() == 0 {
+        return Err("it is too long".to_owned());
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,157 @@
+//! The names of objects. They say enough to choose a chain and a full copy without reading any.
+//!
+//! ```text
+//! full/<cluster>/<chain>/<index>-r<revision>-t<time>.json          the manifest of a full copy
+//! full/<cluster>/<chain>/<index>-r<revision>-t<time>.<part>.gz     its parts
+//! log/<cluster>/<chain>/<index>-r<revision>-t<time>.<count>.gz     so many entries up to the index
+//! ```
+use crate::Listing;
+use detcd_core::ClusterId;
+use std::{fmt, str::FromStr};
+
+pub const FULL: &str = "full";
+const LOG: &str = "log";
+
+/// The state after an entry, and a time by which it existed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Point {
+    pub index: u64,
+    pub revision: i64,
+    pub time: u64,
+}
+
+/// The time at which a chain began, and a random number for chains that begin together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChainId {
+    pub time: u64,
+    pub salt: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChainName {
+    pub cluster: ClusterId,
+    pub id: ChainId,
+}
+
+/// A file with the entries `first..=last.index`. Files sort by their ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileName {
+    pub last: Point,
+    pub first: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Name {
+    Manifest(Point),
+    Part(Point),
+    File(FileName),
+}
+
+impl fmt::Display for ChainId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:013}-{:08x}", self.time, self.salt)
+    }
+}
+
+impl FromStr for ChainId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ChainId, String> {
+        let parse = |(time, salt): (&str, &str)| {
+            Some(ChainId { time: time.parse().ok()?, salt: u32::from_str_radix(salt, 16).ok()? })
+        };
+        text.split_once('-').and_then(parse).ok_or_else(|| "a chain looks like 1798247660123-3fa9c1d2".into())
+    }
+}
+
+/// The folder with the full copies of a cluster.
+pub fn copies_of(cluster: ClusterId) -> String {
+    format!("{FULL}/{cluster}")
+}
+
+impl ChainName {
+    fn object(self, top: &str, Point { index, revision, time }: Point, ending: fmt::Arguments<'_>) -> String {
+        format!("{top}/{}/{}/{index:016x}-r{revision}-t{time}.{ending}", self.cluster, self.id)
+    }
+
+    pub fn manifest(self, copy: Point) -> String {
+        self.object(FULL, copy, format_args!("json"))
+    }
+
+    pub fn part(self, copy: Point, part: u64) -> String {
+        self.object(FULL, copy, format_args!("{part:06}.gz"))
+    }
+
+    pub fn file(self, file: FileName) -> String {
+        self.object(LOG, file.last, format_args!("{}.gz", file.last.index + 1 - file.first))
+    }
+
+    /// The entry files that end at `from` or later, and before `before`.
+    pub(crate) fn files(self, from: u64, before: Option<u64>) -> Listing {
+        let folder = format!("{LOG}/{}/{}", self.cluster, self.id);
+        let bound = |index: u64| format!("{folder}/{index:016x}");
+        Listing { after: Some(bound(from)), before: before.map(bound), folder }
+    }
+}
+
+/// None for anything that an uploader would not write: such objects are never read or removed.
+pub fn parse(text: &str) -> Option<(ChainName, Name)> {
+    let [top, cluster, chain, base] = text.split('/').collect::<Vec<_>>()[..] else { return None };
+    let cluster = ClusterId(u64::from_str_radix(cluster, 16).ok()?);
+    let chain = ChainName { cluster, id: chain.parse().ok()? };
+    let (point, ending) = base.split_once('.')?;
+    let (index, rest) = point.split_once("-r")?;
+    let (revision, time) = rest.split_once("-t")?;
+    // Adding to an index or a time must not overflow.
+    let bounded = |number: u64| (number < 1 << 62).then_some(number);
+    let (index, time) = (bounded(u64::from_str_radix(index, 16).ok()?)?, bounded(time.parse().ok()?)?);
+    let point = Point { index, revision: revision.parse().ok()?, time };
+    let number = ending.strip_suffix(".gz").and_then(|number| number.parse::<u64>().ok());
+    let (name, written) = match (top, number) {
+        (FULL, None) => (Name::Manifest(point), chain.manifest(point)),
+        (FULL, Some(part)) => (Name::Part(point), chain.part(point, part)),
+        (LOG, Some(count)) if (1..=index).contains(&count) => {
+            let file = FileName { last: point, first: index + 1 - count };
+            (Name::File(file), chain.file(file))
+        }
+        _ => return None,
+    };
+    (written == text).then_some((chain, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHAIN: ChainName = ChainName { cluster: ClusterId(0xc1), id: ChainId { time: 5, salt: 0xab } };
+    const POINT: Point = Point { index: 300, revision: 20, time: 7 };
+
+    #[test]
+    fn names_are_read_back() {
+        let file = FileName { last: POINT, first: 291 };
+        assert_eq!(CHAIN.file(file), "log/c1/0000000000005-000000ab/000000000000012c-r20-t7.10.gz");
+        assert_eq!(parse(&CHAIN.file(file)), Some((CHAIN, Name::File(file))));
+        assert_eq!(parse(&CHAIN.manifest(POINT)), Some((CHAIN, Name::Manifest(POINT))));
+        assert_eq!(parse(&CHAIN.part(POINT, 3)), Some((CHAIN, Name::Part(POINT))));
+    }
+
+    #[test]
+    fn other_objects_are_not_ours() {
+        let (file, manifest) = (CHAIN.file(FileName { last: POINT, first: 291 }), CHAIN.manifest(POINT));
+        let others = [
+            format!("{manifest}.bak"),
+            format!("old/{manifest}"),
+            file.replace(".10.", ".0."),
+            file.replace(".10.", ".301."),
+            file.replace("12c", "12C"),
+        ];
+        assert_eq!(others.iter().find(|other| parse(other).is_some()), None);
+    }
+
+    #[test]
+    fn a_listing_has_the_files_that_end_between_its_bounds() {
+        let name = CHAIN.file(FileName { last: POINT, first: 1 });
+        assert!(CHAIN.files(300, Some(301)).contains(&name));
+        assert!(!CHAIN.files(301, None).contains(&name) && !CHAIN.files(0, Some(300)).contains(&name));
+    }
+}

@@ -1,0 +1,41 @@
+//! Metrics of the archive. A member without one has none of them.
+use super::family::Families;
+use crate::Tokio;
+use detcd_driver::Node;
+
+pub fn add(families: &mut Families, node: &Node<Tokio>) {
+    let Some((status, meters)) = node.archive() else { return };
+    for (name, help, value) in [
+        ("is_uploader", "1 if this member uploads to the archive.", f64::from(u8::from(status.is_uploader))),
+        (
+            "lag_seconds",
+            "How long the oldest applied entry that cannot be restored has waited; 0 unless this member uploads.",
+            status.lag.as_nanos() as f64 / 1e9,
+        ),
+        ("index", "The last entry that this member knows to be in the archive.", status.archived as f64),
+        (
+            "buffer_bytes",
+            "The memory of the newest entries, which are kept for the archive.",
+            status.buffer_bytes as f64,
+        ),
+        (
+            "last_full_copy_timestamp_seconds",
+            "The time of the newest full copy that this member has made or found; 0 if there is none.",
+            meters.last_copy_ms.get() as f64 / 1e3,
+        ),
+    ] {
+        families.gauge(&format!("etcd_server_archive_{name}"), help, value);
+    }
+    for (name, help, count) in [
+        ("uploads", "Objects that this member has uploaded.", &meters.uploads),
+        ("uploaded_bytes", "The size of these objects.", &meters.uploaded_bytes),
+        ("failures", "Uploads, listings and removals that failed.", &meters.failures),
+        (
+            "gaps",
+            "Times that this member could not continue the archive, and began a new chain.",
+            &meters.gaps,
+        ),
+    ] {
+        families.counter(&format!("etcd_server_archive_{name}_total"), help, count.get());
+    }
+}

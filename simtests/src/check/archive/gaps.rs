@@ -1,0 +1,117 @@
+//! A member continues the chain of its own history whenever it has the entries for that, and never that of another.
+use super::{CHECKER, at_once};
+use crate::{
+    plan::archive::Archive,
+    world::{
+        archive::{OnUpload, SimStore},
+        cluster::Cluster,
+        shared::Shared,
+    },
+};
+use detcd_archive::{Link, takeover::survey};
+use detcd_core::{ClusterId, Replica};
+use detcd_driver::{ArchiveSettings, Milestone};
+use detcd_proto::raftpb::Entry;
+use detcd_runtime_sim::{Slot, World, observer};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+#[derive(Clone)]
+pub struct Gaps {
+    store: SimStore,
+    cluster: ClusterId,
+    /// Buffers never overflow, and listings show every object.
+    is_judged: bool,
+    seen: Shared<Seen>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// Each member has had every entry behind this index in its memory, in its present life.
+    has_from: BTreeMap<Slot, u64>,
+    chains: BTreeSet<String>,
+    beginnings: Vec<Beginning>,
+}
+
+/// A member began a chain although the archive had one.
+struct Beginning {
+    member: Slot,
+    has_from: u64,
+    /// The end of the latest chain when the member looked.
+    archived: u64,
+}
+
+impl Gaps {
+    pub fn new(plan: &Archive, store: &SimStore, cluster: &Cluster) -> Gaps {
+        let is_judged =
+            plan.store.list_lag_ms == 0 && plan.buffer_bytes >= ArchiveSettings::default().buffer_bytes;
+        Gaps {
+            store: store.clone(),
+            cluster: cluster.config(0).cluster_id,
+            is_judged,
+            seen: Shared::default(),
+        }
+    }
+
+    pub fn on_upload(&self) -> OnUpload {
+        let gaps = self.clone();
+        Arc::new(move |member, name, world| gaps.uploading(member, name, world))
+    }
+
+    fn uploading(&self, member: Slot, name: &str, world: &mut World) {
+        let chain = name.split('/').nth(2).unwrap_or_default();
+        if self.store.predecessor.is_some_and(|earlier| earlier.id.to_string() == chain) {
+            world.report_violation(
+                CHECKER,
+                format!("m{} continues the chain of another cluster: {name}", member + 1),
+            );
+        }
+        let mut seen = self.seen.lock();
+        if !seen.chains.insert(chain.to_owned()) || !self.is_judged {
+            return;
+        }
+        let Some(objects) = self.store.history.lock().surveyed.get(&member).cloned() else { return };
+        let tails = at_once(survey(&objects, self.cluster)).unwrap_or_default().tails;
+        let latest =
+            tails.first().filter(|tail| tail.link.is_known() && Some(tail.chain) != self.store.predecessor);
+        if let (Some(tail), Some(&has_from)) = (latest, seen.has_from.get(&member)) {
+            seen.beginnings.push(Beginning { member, has_from, archived: tail.last.index });
+        }
+    }
+
+    fn configured(&self, member: Slot, replica: &Replica) {
+        let first = replica.entries().next().map_or(replica.raft().last_index(), |entry| entry.index - 1);
+        // A forced cluster begins a chain of its own.
+        let first = if replica.config().force_new_cluster { u64::MAX } else { first };
+        let mut seen = self.seen.lock();
+        let known = seen.has_from.entry(member).or_default();
+        *known = first.max(*known);
+    }
+
+    /// Returns the number of new chains that were necessary.
+    pub fn judge(&self, log: &BTreeMap<u64, Entry>) -> Result<u64, String> {
+        let seen = self.seen.lock();
+        for &Beginning { member, has_from, archived } in &seen.beginnings {
+            let proof = log.range(..=archived).rev().find(|(_, entry)| Link::begins_at(entry));
+            if proof.is_some_and(|(index, _)| *index > has_from) {
+                return Err(format!(
+                    "m{} leaves a gap behind entry {archived} of the archive, although it has all entries from {} on",
+                    member + 1,
+                    has_from + 1
+                ));
+            }
+        }
+        Ok(seen.beginnings.len() as u64)
+    }
+}
+
+observer! {
+    impl Observer for Gaps (&mut self, _) {
+        Booting { member } => { self.seen.lock().has_from.remove(&member); }
+        Reached { member, milestone, replica } if matches!(milestone, Milestone::Configured) => {
+            self.configured(member, replica)
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! An object store that outlives the members. Objects appear whole or not at all; requests are slow, fail, lose their
+//! answers or act after later ones, and listings lag.
+mod predecessor;
+
+use super::{cluster::Cluster, shared::Shared};
+use crate::plan::archive::{Archive, StoreFaults};
+use bytes::Bytes;
+use detcd_archive::{Answer, ChainName, Listing, Memory, Object, Store, StoreError};
+use detcd_driver::Archiving;
+use detcd_runtime_sim::{Concern, Event, Rng, Slot, World, WorldHandle, wall_nanos};
+use std::{collections::BTreeMap, sync::Arc};
+
+#[derive(Clone)]
+pub struct SimStore {
+    pub live: Memory,
+    /// Also the objects that were removed.
+    pub ever: Memory,
+    /// The chain of an earlier cluster.
+    pub predecessor: Option<ChainName>,
+    pub history: Shared<History>,
+    plan: Arc<Archive>,
+    rng: Shared<Rng>,
+    handle: WorldHandle,
+}
+
+/// Facts about the requests, for checkers.
+#[derive(Default)]
+pub struct History {
+    /// When each object appeared.
+    appeared: BTreeMap<String, u64>,
+    /// The objects at the last time that each member listed the full copies.
+    pub surveyed: BTreeMap<Slot, Memory>,
+    /// The latest wall clock of any member at such a time, in milliseconds. Retention counts back from it.
+    pub surveyed_ms: u64,
+    /// A full copy took so long that retention removed a part of it before its manifest came.
+    pub has_overtaken_copy: bool,
+}
+
+/// Sees the name of each upload before it begins.
+pub type OnUpload = Arc<dyn Fn(Slot, &str, &mut World) + Send + Sync>;
+
+/// One member's access to the store.
+struct Access {
+    store: SimStore,
+    member: Slot,
+    on_upload: OnUpload,
+}
+
+/// The fate of a request: when it acts, and when and how it is answered.
+struct Fate {
+    acts_ns: Option<u64>,
+    answered_ns: u64,
+    fault: Option<&'static str>,
+}
+
+impl SimStore {
+    pub fn new(seed: u64, plan: &Archive, cluster: &Cluster) -> SimStore {
+        let live = Memory::default();
+        let predecessor = plan.predecessor.map(|entries| predecessor::write(&live, cluster, entries));
+        SimStore {
+            ever: live.copy(),
+            live,
+            predecessor,
+            history: Shared::default(),
+            plan: Arc::new(plan.clone()),
+            rng: Shared::new(Rng::split(seed, Concern::Links, 900)),
+            handle: cluster.handle().clone(),
+        }
+    }
+
+    /// Gives the store to all members that start from now on.
+    pub fn connect(&self, world: &mut World, on_upload: OnUpload) {
+        let store = self.clone();
+        world.archive = Some(Arc::new(move |member| Archiving {
+            settings: store.plan.settings(member),
+            store: Arc::new(Access { store: store.clone(), member, on_upload: on_upload.clone() }),
+        }));
+    }
+
+    fn fate(&self, world: &World, is_upload: bool) -> Fate {
+        let none = StoreFaults::NONE;
+        let (faults, rng) = (if world.is_calm { &none } else { &self.plan.store }, &mut *self.rng.lock());
+        let answered_ns = faults.latency.draw(rng);
+        let (now_ms, acts_ns) = (world.now() / 1_000_000, Some(rng.below(answered_ns)));
+        let outage = faults.outages.iter().find(|outage| {
+            (outage.at_ms..outage.at_ms + outage.for_ms).contains(&now_ms) && (is_upload || !outage.is_full)
+        });
+        let (acts_ns, fault) = match outage {
+            Some(outage) if outage.is_full => (None, Some("store: full")),
+            Some(_) => (None, Some("store: down")),
+            None if rng.permille(faults.failed_permille) => (None, Some("store: request failed")),
+            None if rng.permille(faults.unanswered_permille) => (acts_ns, Some("store: answer lost")),
+            None if rng.permille(faults.overdue_permille) => {
+                (Some(answered_ns + rng.below(300_000_000)), Some("store: request acts after its timeout"))
+            }
+            None => (acts_ns, None),
+        };
+        Fate { acts_ns, answered_ns, fault }
+    }
+
+    fn insert(&self, name: String, bytes: Bytes, now: u64) {
+        let mut history = self.history.lock();
+        history.appeared.entry(name.clone()).or_insert(now);
+        if let Some(copy) = name.strip_suffix("json") {
+            let (ever, live) = (self.ever.objects(), self.live.objects());
+            history.has_overtaken_copy |=
+                ever.keys().any(|part| part.starts_with(copy) && !live.contains_key(part));
+        }
+        self.ever.objects().insert(name.clone(), bytes.clone());
+        self.live.objects().insert(name, bytes);
+    }
+
+    fn listed(&self, listing: &Listing, world: &mut World) -> Vec<Object> {
+        let mut objects = self.live.listed(listing);
+        let (history, rng, all) = (self.history.lock(), &mut *self.rng.lock(), objects.len());
+        let lag_ns = if world.is_calm { 0 } else { self.plan.store.list_lag_ms * 1_000_000 };
+        let is_young =
+            |object: &Object| history.appeared.get(&object.name).is_some_and(|at| world.now() < at + lag_ns);
+        objects.retain(|object| !(is_young(object) && rng.permille(700)));
+        if objects.len() < all {
+            world.count("store: listing lacks new objects");
+        }
+        objects.reverse();
+        objects
+    }
+}
+
+impl Access {
+    /// Returns when the request is answered. Its effect does not depend on the member's life.
+    async fn request(
+        &self,
+        verb: &str,
+        name: &str,
+        act: impl FnOnce(&SimStore, u64) + Send + 'static,
+    ) -> Result<(), StoreError> {
+        let Fate { answered_ns, fault, .. } = self.store.handle.enter(|world| {
+            let (fate, store) = (self.store.fate(world, verb == "put"), self.store.clone());
+            let line = format!("Debug store {verb} {name}: {}", fate.fault.unwrap_or("ok"));
+            world.record(&Event::Note { member: self.member, line: &line });
+            world.count(fate.fault.unwrap_or("store: request answered"));
+            if let Some(ns) = fate.acts_ns {
+                world.after(ns, move |world| act(&store, world.now()));
+            }
+            fate
+        });
+        self.store.handle.sleep(answered_ns).await;
+        fault.map_or(Ok(()), |fault| Err(StoreError::Failed(fault.to_owned())))
+    }
+}
+
+impl Store for Access {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Answer<'a, ()> {
+        self.store.handle.enter(|world| (self.on_upload)(self.member, name, world));
+        let owned = name.to_owned();
+        Box::pin(self.request("put", name, move |store, now| store.insert(owned, bytes, now)))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Bytes> {
+        Box::pin(async move {
+            self.request("get", name, |_, _| ()).await?;
+            self.store.live.get(name).await
+        })
+    }
+
+    fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>> {
+        if listing.folder.starts_with("full") {
+            let wall_ms = self.store.handle.enter(|world| wall_nanos(world, self.member)).div_ceil(1_000_000);
+            let mut history = self.store.history.lock();
+            history.surveyed.insert(self.member, self.store.live.copy());
+            history.surveyed_ms = history.surveyed_ms.max(wall_ms);
+        }
+        Box::pin(async move {
+            self.request("list", &listing.folder, |_, _| ()).await?;
+            Ok(self.store.handle.enter(|world| self.store.listed(listing, world)))
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+        self.store.handle.enter(|world| world.count("store: object removed"));
+        let owned = name.to_owned();
+        Box::pin(self.request("delete", name, move |store, _| drop(store.live.objects().remove(&owned))))
+    }
+}

@@ -1,0 +1,136 @@
+//! `archive`: reads what `etcd --archive` has written. Not in etcdutl.
+mod changes;
+mod list;
+mod restore;
+mod time;
+mod verify;
+
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use detcd_archive::{Chain, Error, Point, Store, chains};
+use detcd_core::ClusterId;
+use detcd_stores::{Location, Options};
+
+use crate::cli::{Exit, shell_word};
+use crate::ctl::print::Format;
+use crate::go::format_time;
+
+const AFTER_HELP: &str = "\
+An archive is s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or a folder. Credentials come from the cloud's \
+variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, or from the machine's role.
+
+Example:
+  etcdutl archive changes s3://backups/prod --prefix /registry/ --deletes --since 02:30
+  etcdutl archive restore s3://backups/prod saved.db --revision 81234
+  etcdutl snapshot restore saved.db --data-dir new.etcd";
+
+/// Reads the continuous backup that `etcd --archive` writes
+#[derive(Debug, Subcommand)]
+#[command(after_help = AFTER_HELP)]
+pub enum ArchiveCommand {
+    List(list::ListArgs),
+    Changes(changes::ChangesArgs),
+    Restore(restore::RestoreArgs),
+    Verify(verify::VerifyArgs),
+}
+
+impl ArchiveCommand {
+    pub fn run(self, format: Format) -> Result<(), Exit> {
+        let is_json = match format {
+            Format::Simple | Format::Table => false,
+            Format::Json => true,
+            Format::Fields | Format::Protobuf => {
+                return Err(Exit::bad_feature("archive commands print the formats simple and json"));
+            }
+        };
+        match self {
+            ArchiveCommand::List(args) => block_on(args.run(is_json)),
+            ArchiveCommand::Changes(args) => block_on(args.run(is_json)),
+            ArchiveCommand::Restore(args) => block_on(args.run(is_json)),
+            ArchiveCommand::Verify(args) => block_on(args.run(is_json)),
+        }
+    }
+}
+
+fn block_on(command: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
+    tokio::runtime::Builder::new_current_thread().build()?.block_on(command)
+}
+
+/// The archive that a command reads.
+#[derive(Args, Debug)]
+struct Source {
+    /// The archive, as given to `etcd --archive`
+    #[arg(value_name = "URL")]
+    url: String,
+    /// The cluster's ID, if the archive has several
+    #[arg(long, value_name = "ID", value_parser = parse_cluster)]
+    cluster: Option<ClusterId>,
+    /// Further authorities that the store's certificate is verified against
+    #[arg(long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+}
+
+fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
+    u64::from_str_radix(text.trim(), 16).map(ClusterId).map_err(|_| "a cluster's ID is a hexadecimal number")
+}
+
+impl Source {
+    fn open(&self) -> Result<Arc<dyn Store>, Exit> {
+        let location: Location = self.url.parse().map_err(Exit::bad_args)?;
+        detcd_stores::open(&location, &Options { cacert: self.cacert.clone(), is_patient: true })
+            .map_err(Exit::error)
+    }
+
+    /// The chains that have a full copy, with their files. There is at least one.
+    async fn chains(&self, store: &dyn Store) -> Result<Vec<Chain>, Error> {
+        let mut chains = chains(store, self.cluster).await?;
+        chains.retain(|chain| !chain.copies.is_empty());
+        for chain in &mut chains {
+            chain.list_files(store, chain.copies[0].index, None).await?;
+        }
+        if chains.is_empty() { Err(Error::Empty) } else { Ok(chains) }
+    }
+
+    /// The error, and what to do about it.
+    fn explain(&self, error: Error) -> Exit {
+        let list = format!("`etcdutl archive list {}`", shell_word(self.url.trim()));
+        let advice = match &error {
+            Error::Io(_) | Error::Broken { last: None, .. } => return Exit::error(error),
+            Error::Empty if self.cluster.is_some() => {
+                format!("this cluster has none; {list} shows the others")
+            }
+            Error::Empty => "is this the URL that `etcd --archive` was given?".to_owned(),
+            Error::SeveralClusters(_) => format!("choose one with --cluster; {list} shows their times"),
+            Error::SeveralChains(_) => format!("choose one with --chain; {list} shows their times"),
+            Error::Outside => format!("{list} shows what it has"),
+            Error::Broken { last: Some(last), .. } => {
+                format!(
+                    "the last state before it is {}, which --entry {} restores",
+                    describe(*last),
+                    last.index
+                )
+            }
+        };
+        Exit::error(format!("{error}; {advice}"))
+    }
+}
+
+fn describe(point: Point) -> String {
+    format!("revision {} (entry {}) of {}", point.revision, point.index, format_time(point.time))
+}
+
+fn point_json(point: Point) -> serde_json::Value {
+    serde_json::json!({ "entry": point.index, "revision": point.revision, "time": format_time(point.time) })
+}
+
+/// A number with its noun, which has a regular plural or is `copy` or `entry`.
+fn counted(count: u64, noun: &str) -> String {
+    match (count, noun.strip_suffix('y')) {
+        (1, _) => format!("1 {noun}"),
+        (_, Some(stem)) if !stem.ends_with('e') => format!("{count} {stem}ies"),
+        _ => format!("{count} {noun}s"),
+    }
+}

@@ -1,0 +1,118 @@
+//! `archive restore`.
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use detcd_archive::ChainId;
+use detcd_archive::restore::{Notice, Request, Restored, Target, restore};
+use detcd_core::checkpoint::Image;
+use serde_json::json;
+
+use super::{Source, counted, describe, point_json, time};
+use crate::cli::{Exit, error_line, shell_word, write_out};
+use crate::data_dir::{files, restored::SKIP};
+use crate::go::format_time;
+
+/// Saves the state of a moment as a snapshot file, for `snapshot restore`
+///
+/// Without --time, --revision or --entry, the state is the newest.
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    source: Source,
+    /// The snapshot file to write
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The state at this time: 2026-12-21T10:15:00Z, '2026-12-21 10:15', 10:15:30, '15m ago'; local unless it has a zone
+    #[arg(long, value_name = "TIME", value_parser = time::parse, group = "moment", allow_hyphen_values = true)]
+    time: Option<u64>,
+    /// The last state with this revision
+    #[arg(long, value_name = "N", group = "moment")]
+    revision: Option<i64>,
+    /// The state after this entry of the log
+    #[arg(long, value_name = "N", group = "moment")]
+    entry: Option<u64>,
+    /// The chain, if several have the revision or entry
+    #[arg(long, value_name = "CHAIN")]
+    chain: Option<ChainId>,
+    /// Begin with the full copy at this entry, not with the newest one before the moment
+    #[arg(long, value_name = "ENTRY")]
+    full_copy: Option<u64>,
+}
+
+impl RestoreArgs {
+    pub async fn run(self, is_json: bool) -> Result<(), Exit> {
+        let store = self.source.open()?;
+        let targets =
+            [self.time.map(Target::Time), self.revision.map(Target::Revision), self.entry.map(Target::Entry)];
+        let target = targets.into_iter().flatten().next().unwrap_or_default();
+        let request = Request {
+            target,
+            cluster: self.source.cluster,
+            chain: self.chain,
+            copy: self.full_copy,
+            ..Request::default()
+        };
+        if self.file.is_dir() {
+            return Err(Exit::bad_args(format!(
+                "{} is a folder: name the snapshot file to write",
+                self.file.display()
+            )));
+        }
+        let folder = self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+        let mut scratch = files::scratch(folder).map_err(Exit::error)?;
+        let state =
+            restore(&*store, request, &mut scratch).await.map_err(|error| self.source.explain(error))?;
+        drop(scratch);
+        let warnings: Vec<String> = state.notices.iter().map(|notice| warning(notice, &state)).collect();
+        let Restored { view, log_position, chain, copy, point, highest_revision, .. } = state;
+        // A cluster that was restored before has skipped revisions. The next one must begin above those.
+        let ahead = highest_revision - point.revision;
+        let bump = (ahead > SKIP / 10).then(|| ahead.saturating_add(SKIP));
+        let (keys, leases) = (view.keyspace.len() as u64, view.leases.len() as u64);
+        files::write_snapshot(&self.file, Image::new(view, &log_position)).map_err(Exit::error)?;
+        files::sync_folder(folder).map_err(Exit::error)?;
+        for warning in &warnings {
+            error_line!("Warning: {warning}");
+        }
+        let file = self.file.display().to_string();
+        let text = if is_json {
+            let (cluster, chain) = (chain.cluster.to_string(), chain.id.to_string());
+            let (state, copy) = (point_json(point), point_json(copy));
+            json!({ "file": file, "cluster": cluster, "chain": chain, "state": state, "fullCopy": copy, "keys": keys, "leases": leases, "bumpRevision": bump, "warnings": warnings }).to_string()
+        } else {
+            format!(
+                "Saved {} in {file}: {}, {}.\nNext, for each member: etcdutl snapshot restore {}{} --data-dir DIR …",
+                describe(point),
+                counted(keys, "key"),
+                counted(leases, "lease"),
+                shell_word(&file),
+                bump.map_or_else(String::new, |bump| format!(" --bump-revision {bump} --mark-compacted"))
+            )
+        };
+        write_out(format!("{text}\n").as_bytes())
+    }
+}
+
+fn warning(notice: &Notice, state: &Restored) -> String {
+    let end = format_time(state.end.time);
+    match notice {
+        Notice::Skipped(why) => format!("{why}; this restore did not need it"),
+        Notice::Gap { until } => {
+            format!(
+                "the time lies in a gap of the archive, from {end} to {}; this is the state before it",
+                format_time(*until)
+            )
+        }
+        Notice::Ends => format!("the archive has nothing after {end}"),
+        Notice::TimesLost { until } => format!(
+            "a restart lost the times of the next entries; they were written before {}, perhaps before the time asked for. \
+             `archive changes` lists them",
+            format_time(*until)
+        ),
+        Notice::OtherVersion(version) => {
+            format!(
+                "a server of version {version} wrote the full copy, and this version may apply an entry differently"
+            )
+        }
+    }
+}
