@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
 mod bench;
 mod cargo;
 mod clients;
@@ -47,7 +48,7 @@ enum Task {
         require_tools: bool,
     },
     /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh chains of certificates, all client
-    /// programs, the interfaces of the public libraries, packages, and all scripts
+    /// programs, the archive, the interfaces of the public libraries, packages, and all scripts
     ///
     /// Run this before a release.
     Soak(soak::Options),
@@ -78,6 +79,9 @@ enum Task {
     /// Check that `jepsen-like serve` finds the mistakes of the example applications
     #[command(after_help = clients::applications::HELP)]
     Applications(clients::applications::Options),
+    /// Test the archive on a real S3 server that fails, and measure what it costs
+    #[command(after_help = archive::HELP)]
+    Archive(archive::Options),
     /// Compare the speed and memory of this etcd with those of another one
     #[command(after_help = bench::HELP)]
     Bench(bench::Options),
@@ -118,6 +122,7 @@ fn main() -> ExitCode {
         Task::Codegen { check } => steps::codegen(&root, check),
         Task::Clients(options) => clients::run(&root, &options),
         Task::Applications(options) => clients::applications::run(&root, &options),
+        Task::Archive(options) => archive::run(&root, &options),
         Task::Bench(options) => bench::run(&root, &options),
         Task::Pgo(options) => pgo::run(&root, &options),
         Task::Package(options) => package::run(&root, &options),

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, clients, package, simulator};
+use crate::{Failure, archive, clients, package, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -30,6 +30,7 @@ const STEPS: &[(&str, Run)] = &[
     ("certificates", certificates),
     ("clients", |root| clients::run(root, &clients::Options::default())),
     ("applications", clients::applications::soak),
+    ("archive", archive::soak),
     ("semver", semver),
     ("chart", package::installed::chart),
     ("Debian package", package::installed::debian),

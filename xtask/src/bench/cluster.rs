@@ -36,6 +36,9 @@ struct Member {
     process: Process,
     etcd: PathBuf,
     args: Vec<String>,
+    /// Flags that only our server has.
+    own_flags: Vec<String>,
+    variables: Vec<(String, String)>,
     log: PathBuf,
     data: PathBuf,
     client: String,
@@ -74,6 +77,18 @@ impl Drop for Process {
 impl Cluster {
     /// Starts `size` members with data below `folder`, and waits until they are healthy.
     pub fn start(etcd: &Path, folder: &Path, size: usize, stop: &Stop) -> Result<Cluster, String> {
+        Cluster::start_with(etcd, folder, size, &[], &[], stop)
+    }
+
+    /// Like [`Cluster::start`], with further flags and with variables.
+    pub fn start_with(
+        etcd: &Path,
+        folder: &Path,
+        size: usize,
+        flags: &[&str],
+        variables: &[(String, String)],
+        stop: &Stop,
+    ) -> Result<Cluster, String> {
         std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let addresses = free_addresses(2 * size)?;
         let (clients, peers) = addresses.split_at(size);
@@ -94,8 +109,10 @@ impl Cluster {
                 "--log-level=error".to_owned(),
             ];
             let log = folder.join(format!("m{at}.log"));
-            let process = spawn(etcd, &args, &log)?;
-            members.push(Member { process, etcd: etcd.to_owned(), args, log, data, client: client.clone() });
+            let own_flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
+            let process = spawn(etcd, args.iter().chain(&own_flags), variables, &log)?;
+            let (etcd, variables, client) = (etcd.to_owned(), variables.to_vec(), client.clone());
+            members.push(Member { process, etcd, args, own_flags, variables, log, data, client });
         }
         let mut cluster = Cluster { members, stop: stop.clone() };
         cluster.wait_healthy()?;
@@ -124,8 +141,7 @@ impl Cluster {
 
     /// Kills the only member with SIGKILL. Returns the time from its new start until it is healthy.
     pub fn restart(&mut self) -> Result<Duration, String> {
-        let member = &mut self.members[0];
-        member.process.0.kill().and_then(|()| member.process.0.wait()).map_err(|error| error.to_string())?;
+        self.kill_all()?;
         let begun = Instant::now();
         self.start_again()?;
         Ok(begun.elapsed())
@@ -134,20 +150,70 @@ impl Cluster {
     /// Starts members that have ended, with their data, and waits until they are healthy.
     pub fn start_again(&mut self) -> Result<(), String> {
         for member in &mut self.members {
-            member.process = spawn(&member.etcd, &member.args, &member.log)?;
+            member.start()?;
         }
         self.wait_healthy()
     }
 
+    /// Like [`Cluster::start_again`], with another program, and without the further flags.
+    pub fn start_as(&mut self, etcd: &Path) -> Result<(), String> {
+        for member in &mut self.members {
+            (member.etcd, member.own_flags) = (etcd.to_owned(), Vec::new());
+        }
+        self.start_again()
+    }
+
+    pub fn kill_all(&mut self) -> Result<(), String> {
+        self.members.iter_mut().try_for_each(Member::kill)
+    }
+
+    /// Kills the leader with SIGKILL, and starts it again after a while.
+    pub fn kill_leader(&mut self, down: Duration) -> Result<(), String> {
+        let leader = self.leader()?.to_owned();
+        let member = self
+            .members
+            .iter_mut()
+            .find(|member| member.client == leader)
+            .ok_or("the leader is no member")?;
+        member.kill()?;
+        self.stop.sleep(down)?;
+        member.start()?;
+        self.wait_healthy()
+    }
+
+    /// The flags with which `etcdutl snapshot restore` makes the data of the first member.
+    pub fn restore_flags(&self) -> impl Iterator<Item = &String> {
+        let is_wanted = |arg: &&String| {
+            ["--name=", "--data-dir=", "--initial-"].iter().any(|start| arg.starts_with(start))
+        };
+        self.members[0].args.iter().filter(is_wanted)
+    }
+
+    /// The addresses for clients.
+    pub fn clients(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.client.clone()).collect()
+    }
+
     /// Ends all members with SIGTERM. Fails unless they exit with 0.
     pub fn end(&mut self) -> Result<(), String> {
+        let statuses = self.terminate()?;
+        match statuses.iter().zip(&self.members).find(|(status, _)| !status.success()) {
+            Some((status, member)) => {
+                Err(format!("a server ended with {status}: {}", last_line(&member.log)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Ends all members with SIGTERM.
+    pub fn terminate(&mut self) -> Result<Vec<ExitStatus>, String> {
         for id in self.processes() {
             let sent = Command::new("kill").arg(id.to_string()).status();
             if !sent.map_err(|error| format!("kill: {error}"))?.success() {
                 return Err("a server cannot be signalled".to_owned());
             }
         }
-        let begun = Instant::now();
+        let (begun, mut statuses) = (Instant::now(), Vec::new());
         for member in &mut self.members {
             let status = loop {
                 if let Some(status) = member.process.0.try_wait().map_err(|error| error.to_string())? {
@@ -158,11 +224,9 @@ impl Cluster {
                 }
                 self.stop.sleep(POLL_INTERVAL)?;
             };
-            if !status.success() {
-                return Err(format!("a server ended with {status}: {}", last_line(&member.log)));
-            }
+            statuses.push(status);
         }
-        Ok(())
+        Ok(statuses)
     }
 
     /// The address of the leader for clients.
@@ -185,7 +249,8 @@ impl Cluster {
         self.call(client, "kv/compaction", &request).map(drop)
     }
 
-    fn call(&self, client: &str, method: &str, request: &str) -> Result<Value, String> {
+    /// Calls a method of the JSON gateway.
+    pub fn call(&self, client: &str, method: &str, request: &str) -> Result<Value, String> {
         let body = http(&self.stop, client, "POST", &format!("/v3/{method}"), request)?;
         serde_json::from_str(&body).map_err(|error| format!("{method}: {error}"))
     }
@@ -237,15 +302,39 @@ impl Cluster {
     }
 }
 
-fn spawn(etcd: &Path, args: &[String], log: &Path) -> Result<Process, String> {
+impl Member {
+    fn start(&mut self) -> Result<(), String> {
+        self.process =
+            spawn(&self.etcd, self.args.iter().chain(&self.own_flags), &self.variables, &self.log)?;
+        Ok(())
+    }
+
+    fn kill(&mut self) -> Result<(), String> {
+        self.process
+            .0
+            .kill()
+            .and_then(|()| self.process.0.wait())
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+}
+
+fn spawn<'a>(
+    etcd: &Path,
+    args: impl Iterator<Item = &'a String>,
+    variables: &[(String, String)],
+    log: &Path,
+) -> Result<Process, String> {
     let output = File::options().create(true).append(true).open(log);
     let output = output.and_then(|file| Ok((file.try_clone()?, file)));
     let (stdout, stderr) = output.map_err(|error| format!("{}: {error}", log.display()))?;
     let mut command = Command::new(etcd);
-    // A variable of etcd would change both servers.
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_")) {
+    // A variable of etcd would change both servers, and one of AWS could lead an archive to a real bucket.
+    let is_setting = |name: &[u8]| name.starts_with(b"ETCD_") || name.starts_with(b"AWS_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name.as_encoded_bytes())) {
         command.env_remove(name);
     }
+    command.envs(variables.iter().cloned());
     Process::start(command.args(args).stdin(Stdio::null()).stdout(stdout).stderr(stderr))
 }
 
@@ -255,7 +344,7 @@ fn free_addresses(count: usize) -> Result<Vec<String>, String> {
 }
 
 /// Returns the body of a response with the code 200.
-fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) -> Result<String, String> {
+pub fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) -> Result<String, String> {
     let begun = Instant::now();
     let exchange = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
