@@ -45,6 +45,11 @@ has 'enable-pprof: "true"' --set 'extraArgs={--max-txn-ops=256,--enable-pprof}'
 has 'quota-backend-bytes: 8589934592' --set config.quota-backend-bytes=8589934592
 refuses 'set --peer-cert-file by tls.secret' --set 'extraArgs={--peer-cert-file=/x}'
 
+# The archive
+lacks 'envFrom'
+has 'archive: s3://backups/prod' --set archive.url=s3://backups/prod,archive.secret=cloud
+has 'envFrom: - secretRef: { name: "cloud" }' --set archive.url=s3://backups/prod,archive.secret=cloud
+
 # Memory: a quota of 2 GiB unless there is another one
 has 'memory: 6400Mi'
 has 'memory: 24832Mi' --set config.quota-backend-bytes=8589934592
@@ -120,7 +125,7 @@ render
 cp "$folder/manifests" "$folder/expected"
 render --set extraArgs=null,snapshots=null,podDisruptionBudget=null,serviceAccount=null,priorityClassName=null,affinity=null \
   --set topologySpreadConstraints=null,podLabels=null,podSecurityContext=null,securityContext=null,extraEnv=null \
-  --set extraVolumes=null,extraVolumeMounts=null
+  --set extraVolumes=null,extraVolumeMounts=null,archive=null
 diff "$folder/expected" "$folder/manifests" >&2 || fail "values that an older chart lacks"
 
 ((failures == 0)) && echo "chart: ok"

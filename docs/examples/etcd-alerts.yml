@@ -55,3 +55,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "an alarm is raised at {{ $labels.instance }}: `etcdctl alarm list` names it"
+      - alert: EtcdArchiveLags
+        # The lag begins anew with each leader, so failures without any upload count too.
+        expr: >-
+          max by (job) (etcd_server_archive_lag_seconds) > 60
+          or (sum by (job) (increase(etcd_server_archive_failures_total[5m])) > 0
+          and sum by (job) (increase(etcd_server_archive_uploads_total[5m])) == 0)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the newest writes of {{ $labels.job }} do not reach the archive"
+      - alert: EtcdArchiveHasGap
+        expr: increase(etcd_server_archive_gaps_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not continue the archive: `etcdutl archive list` shows the gap"

@@ -34,6 +34,13 @@ monitoring:
   rules: false
   dashboard: false
 
+# A continuous backup, from which any moment can be restored: README.md.
+archive:
+  # s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Empty: none.
+  url: ""
+  # A secret with the cloud's variables, such as AWS_ACCESS_KEY_ID. Empty if the service account has the rights.
+  secret: ""
+
 # Snapshots by schedule, each checked, on a volume of their own: README.md.
 snapshots:
   # As in cron, such as "0 */6 * * *". Empty: none.

@@ -1,6 +1,7 @@
-{{/* The user's settings, by the keys of etcd's configuration file: `config`, then `extraArgs`. */}}
+{{/* The user's settings, by the keys of etcd's configuration file: `config`, the archive, then `extraArgs`. */}}
 {{- define "etcd.settings" -}}
 {{- $settings := deepCopy .Values.config }}
+{{- with (.Values.archive).url }}{{ $_ := set $settings "archive" . }}{{ end }}
 {{- /* etcd ignores its flags beside a configuration file, so they go into that. */}}
 {{- range .Values.extraArgs }}
 {{- $flag := regexReplaceAll "^--?" . "" }}

@@ -44,7 +44,15 @@ spec:
             # For `kubectl exec`.
             - { name: ETCDCTL_ENDPOINTS, value: "{{ include "etcd.scheme" . }}://localhost:2379" }
             {{- include "etcd.tlsEnv" . | nindent 12 }}
+            {{- if (.Values.archive).url }}
+            # `etcdutl archive` needs room for a full copy.
+            - { name: TMPDIR, value: /var/lib/etcd }
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with (.Values.archive).secret }}
+          envFrom:
+            - secretRef: { name: {{ . | quote }} }
+          {{- end }}
           ports:
             - { name: client, containerPort: 2379 }
             - { name: peer, containerPort: 2380 }
