@@ -30,6 +30,8 @@ fn describe(error: &(dyn Error + 'static)) -> String {
             text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
         }
     }
+    // S3 may go on with the signed request, and the session token in it.
+    let text = text.split_inclusive("</Message>").next().unwrap_or_default();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -174,5 +176,20 @@ impl Drop for Bucket {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_of_the_server_is_one_line_that_ends_with_its_message() {
+        let answer =
+            "403: <Error>\n<Message>Check your key.</Message><CanonicalRequest>x-amz-security-token:t";
+        assert_eq!(
+            describe(&std::io::Error::other(answer)),
+            "403: <Error> <Message>Check your key.</Message>"
+        );
     }
 }
