@@ -239,7 +239,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
 fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options, world: &mut World) {
     let (plan, members) = (&harness.plan, harness.cluster.len());
     let past = initial_data.map_or(&[][..], |initial_data| &initial_data.entries);
-    world.add_observer(OneLeaderPerTerm::default());
+    world.add_observer(OneLeaderPerTerm::of_changing(harness.cluster.membership_log().clone()));
     world.add_observer(HaltsWithReason::new(members, options.causes));
     world.add_observer(if harness.changes_members() {
         let membership_log = harness.cluster.membership_log().clone();

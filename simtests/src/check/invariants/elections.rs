@@ -1,4 +1,5 @@
 //! Election safety: at most one leader per term (Raft paper, section 5.2 and figure 3).
+use crate::world::membership_log::MembershipLog;
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
 use std::collections::BTreeMap;
@@ -18,9 +19,22 @@ pub(crate) fn is_of_leader(message: &Message) -> bool {
 #[derive(Default)]
 pub struct OneLeaderPerTerm {
     leaders: BTreeMap<u64, Slot>,
+    membership_log: Option<MembershipLog>,
 }
 
 impl OneLeaderPerTerm {
+    /// The invariant for a cluster that may go on with one surviving member.
+    pub fn of_changing(membership_log: MembershipLog) -> OneLeaderPerTerm {
+        OneLeaderPerTerm { membership_log: Some(membership_log), ..OneLeaderPerTerm::default() }
+    }
+
+    /// A forced cluster is a new one. Its member may never have heard of the last terms of the lost members.
+    fn booting(&mut self, member: Slot) {
+        if self.membership_log.as_ref().is_some_and(|log| log.alone() == Some(member)) {
+            self.leaders.retain(|_, leader| *leader == member);
+        }
+    }
+
     fn sending(&mut self, from: Slot, message: &Message, world: &mut World) {
         if !is_of_leader(message) {
             return;
@@ -42,5 +56,6 @@ impl OneLeaderPerTerm {
 observer! {
     impl Observer for OneLeaderPerTerm (&mut self, world) {
         Sending { from, message, .. } => { self.sending(from, message, world) }
+        Booting { member } => { self.booting(member) }
     }
 }
