@@ -5,7 +5,12 @@
 //! be computed: [`Bound`]. Three things are measured at the leader, in simulated time: a lone write, many writes at
 //! once, and many reads at once. Retransmissions show in the number of messages.
 use crate::{
-    plan::{Plan, burst::Burst, faults::PermanentFailures, keys},
+    plan::{
+        Plan,
+        burst::Burst,
+        faults::{FaultKind, PermanentFailures},
+        keys,
+    },
     world::client::{Client, Ended},
     world::cluster::Cluster,
 };
@@ -184,6 +189,19 @@ fn is_steady(cluster: &Cluster) -> bool {
     })
 }
 
+/// The time by which the messages of the storm have arrived. On a link that keeps the order, later ones wait for them.
+fn links_clear_ns(plan: &Plan) -> u64 {
+    let delays = plan.faults.iter().filter_map(|fault| match fault.kind {
+        FaultKind::Weather { weather: Weather { latency, .. } }
+            if fault.at_ns + fault.lasting_ns + latency.tail_ns > plan.storm_ns =>
+        {
+            Some(latency.floor_ns + latency.spread_ns + latency.tail_ns)
+        }
+        _ => None,
+    });
+    plan.storm_ns + delays.max().unwrap_or(0)
+}
+
 async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
     let (plan, handle) = (pace.plan, pace.cluster.handle());
     let bound = Bound::of(plan, CLIENT_LINK);
@@ -255,7 +273,7 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
         handle.sleep(4 * plan.settings.election.as_nanos()).await;
         // Reads wait until the entries before them are applied, and the leader applies what its own disk has.
         let most = if reads { 0 } else { OWN_ENTRIES_MAX + requests };
-        if written > most || term != self::term(pace.cluster) {
+        if written > most || term != self::term(pace.cluster) || begun_ns < links_clear_ns(plan) {
             handle.enter(|world| world.count("judged: pace not measured"));
             return None;
         }
