@@ -18,7 +18,7 @@ const LINES: &[(&str, &str)] = &[
     ("ExecStart=/usr/local/bin/etcd\n", "ExecStart=/usr/bin/etcd $DAEMON_ARGS\n"),
     ("ETCD_NAME=%l ETCD_DATA_DIR=%S/etcd\n", "ETCD_NAME=%H ETCD_DATA_DIR=%S/etcd/default DAEMON_ARGS=\n"),
     (
-        "# Only the state directory is writable. Another data directory needs ReadWritePaths=.\n\
+        "# Only the state directory is writable. Another data directory, or a folder for the archive, needs ReadWritePaths=.\n\
          ProtectSystem=strict\nProtectHome=yes\nPrivateTmp=yes\n",
         "ProtectSystem=full\n",
     ),

@@ -6,36 +6,48 @@ use detcd_driver::Node;
 pub fn add(families: &mut Families, node: &Node<Tokio>) {
     let Some((status, meters)) = node.archive() else { return };
     for (name, help, value) in [
-        ("is_uploader", "1 if this member uploads to the archive.", f64::from(u8::from(status.is_uploader))),
         (
-            "lag_seconds",
+            "etcd_server_archive_is_uploader",
+            "1 if this member uploads to the archive.",
+            f64::from(u8::from(status.is_uploader)),
+        ),
+        (
+            "etcd_server_archive_lag_seconds",
             "How long the oldest applied entry that cannot be restored has waited; 0 unless this member uploads.",
             status.lag.as_nanos() as f64 / 1e9,
         ),
-        ("index", "The last entry that this member knows to be in the archive.", status.archived as f64),
         (
-            "buffer_bytes",
+            "etcd_server_archive_index",
+            "The last entry that this member knows to be in the archive.",
+            status.archived as f64,
+        ),
+        (
+            "etcd_server_archive_buffer_bytes",
             "The memory of the newest entries, which are kept for the archive.",
             status.buffer_bytes as f64,
         ),
         (
-            "last_full_copy_timestamp_seconds",
+            "etcd_server_archive_last_full_copy_timestamp_seconds",
             "The time of the newest full copy that this member has made or found; 0 if there is none.",
             meters.last_copy_ms.get() as f64 / 1e3,
         ),
     ] {
-        families.gauge(&format!("etcd_server_archive_{name}"), help, value);
+        families.gauge(name, help, value);
     }
     for (name, help, count) in [
-        ("uploads", "Objects that this member has uploaded.", &meters.uploads),
-        ("uploaded_bytes", "The size of these objects.", &meters.uploaded_bytes),
-        ("failures", "Uploads, listings and removals that failed.", &meters.failures),
+        ("etcd_server_archive_uploads_total", "Objects that this member has uploaded.", &meters.uploads),
+        ("etcd_server_archive_uploaded_bytes_total", "The size of these objects.", &meters.uploaded_bytes),
         (
-            "gaps",
+            "etcd_server_archive_failures_total",
+            "Uploads, listings and removals that failed.",
+            &meters.failures,
+        ),
+        (
+            "etcd_server_archive_gaps_total",
             "Times that this member could not continue the archive, and began a new chain.",
             &meters.gaps,
         ),
     ] {
-        families.counter(&format!("etcd_server_archive_{name}_total"), help, count.get());
+        families.counter(name, help, count.get());
     }
 }
