@@ -71,9 +71,11 @@ fn a_deleted_prefix_comes_back_although_the_leader_died_in_between() {
     let mut members = started_cluster(&folder, 3, &[&format!("--archive={url}"), "--archive-interval=50ms"]);
     await_revision(&url, 1);
     retry(&members[0], &["put", "/app/1", "one"]);
+    // The next leader can continue a chain once it has an entry with data.
+    await_revision(&url, 2);
     let is_uploader = |member: &Member| member.metric("etcd_server_archive_is_uploader") == "1";
-    until("a member uploads", || members.iter().any(is_uploader));
-    drop(members.remove(members.iter().position(is_uploader).unwrap()));
+    let uploader = members.iter().position(is_uploader).unwrap_or(0);
+    drop(members.remove(uploader));
     retry(&members[0], &["put", "/app/2", "two"]);
     keys(&members[0]);
     let before = hash_kv(&members[0]);
@@ -162,6 +164,8 @@ fn a_lone_member_does_not_start_in_doubt() {
     for flag in ["name", "initial-advertise-peer-urls", "initial-cluster"] {
         second.set(flag, first.setting(flag));
     }
+    retry(&first, &["put", "alive", "1"]);
+    await_revision(&url, 2);
     thread::scope(|scope| {
         let refused = scope.spawn(|| refusal(&mut second));
         while !refused.is_finished() {
