@@ -90,6 +90,7 @@ const TOPICS: &[(&str, &[&str])] = &[
             "snapshot-count",
             "snapshot-catchup-entries",
             "experimental-snapshot-catchup-entries",
+            "memory-limit-bytes",
             "memory-mlock",
             "unsafe-no-fsync",
         ],

@@ -1,6 +1,9 @@
 //! The settings of a member, fixed at its start.
-use crate::{ClusterId, Limits, MemberId, SeededBugs, Span};
+use crate::{ClusterId, Limits, MemberId, MemoryBudget, SeededBugs, Span};
 use alloc::{string::String, vec::Vec};
+
+/// A smaller keyspace saves too little memory for the risk of waiting for the disk.
+pub const COLD_FROM_BYTES: u64 = 32 << 20;
 
 /// One member of the cluster as the replicated state knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,8 +100,15 @@ pub struct Config {
     pub compaction_batch: usize,
     /// Time between the beginnings of two such batches.
     pub compaction_pause: Span,
-    /// Large values that become a part of the newest checkpoint in one turn; at least 1.
+    /// Records that are visited in one turn while values move to a file; at least 1. Writes earn further ones.
     pub relocation_batch: usize,
+    /// From this size of the keyspace on, in bytes, small values leave the heap as large ones do. `None` in recordings of
+    /// versions that kept them there.
+    pub cold_from_bytes: Option<u64>,
+    /// `None` without a memory limit.
+    pub memory: Option<MemoryBudget>,
+    /// As a learner, serve reads and watches, and notice a silent leader.
+    pub learner_reads: bool,
     /// Applying an entry is reported as slow if it takes longer.
     pub slow_apply: Span,
     /// Internal limits, which no flag sets.
@@ -147,11 +157,19 @@ impl Config {
             downgrade_check_interval: Some(Span::secs(4)),
             compaction_batch: 1000,
             compaction_pause: Span::ZERO,
-            relocation_batch: 64,
+            relocation_batch: 128,
+            cold_from_bytes: Some(COLD_FROM_BYTES),
+            memory: None,
+            learner_reads: false,
             slow_apply: Span::millis(100),
             limits: Limits::default(),
             bugs: SeededBugs::NONE,
         }
+    }
+
+    /// Whether a keyspace or image of this size has its small values in files.
+    pub fn has_small_values_cold(&self, bytes: u64) -> bool {
+        self.cold_from_bytes.is_some_and(|from| bytes >= from)
     }
 
     /// The time after which a request that was not answered fails, as in etcd.

@@ -18,3 +18,55 @@ pub fn chain(sum: u32, data: &[u8]) -> u32 {
 pub fn of(data: &[u8]) -> u32 {
     chain(0, data)
 }
+
+/// The checksum of two parts in a row, from that of each. `len`: the length of the second.
+pub fn joined(first: u32, second: u32, len: u32) -> u32 {
+    let digits = len.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit != 0);
+    digits.fold(first, |sum, (digit, shifts)| product(sum, shifts[usize::from(digit)])) ^ second
+}
+
+/// Polynomials are reflected: the highest bit stands for 1.
+const ONE: u32 = 1 << 31;
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
+/// At `[place][digit]`: the factor that moves a checksum over `digit * 256^place` bytes.
+static SHIFTS: [[u32; 256]; 4] = {
+    let mut shifts = [[ONE; 256]; 4];
+    let (mut unit, mut place) = (ONE >> 8, 0);
+    while place < shifts.len() {
+        let mut digit = 1;
+        while digit < 256 {
+            shifts[place][digit] = product(shifts[place][digit - 1], unit);
+            digit += 1;
+        }
+        unit = product(shifts[place][255], unit);
+        place += 1;
+    }
+    shifts
+};
+
+/// The product of two polynomials, modulo that of CRC-32C.
+const fn product(mut a: u32, mut b: u32) -> u32 {
+    let mut product = 0;
+    while a != 0 {
+        product ^= b & (a >> 31).wrapping_neg();
+        b = (b >> 1) ^ (POLYNOMIAL & (b & 1).wrapping_neg());
+        a <<= 1;
+    }
+    product
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+
+    #[test]
+    fn joined_checksums_are_those_of_the_whole() {
+        let data: Vec<u8> = (0..(1u32 << 24) + 600).map(|at| (at % 251) as u8).collect();
+        for len in [0, 1, 255, 256, 257, 1_000, 65_536, 70_001, (1 << 24) + 300] {
+            let (first, second) = data[..17 + len].split_at(17);
+            assert_eq!(joined(of(first), of(second), len as u32), chain(of(first), second), "{len}");
+        }
+    }
+}

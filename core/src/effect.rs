@@ -2,7 +2,7 @@
 //! order, and tells the core the results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
-    view::StateUpdate, wal::SegmentName,
+    store::Keyspace, view::StateUpdate, wal::SegmentName,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -16,6 +16,9 @@ pub enum Effect {
     /// Write a checkpoint of this state in the background. The next is emitted after `Input::CheckpointDone` or
     /// `Input::CheckpointFailed`, and once the log has its mark.
     WriteCheckpoint { view: Box<View>, log_position: Box<LogPosition> },
+    /// Write the hot records of this keyspace to a file that need not survive the process, in the background. One at a
+    /// time; `Input::Spilled` answers.
+    Spill { keyspace: Box<Keyspace> },
     /// Remove the checkpoints with lower indexes than `checkpoints_below`, and the log up to `log_upto` except what a
     /// start behind it needs. Only space is lost if that fails.
     Forget { checkpoints_below: u64, log_upto: u64 },

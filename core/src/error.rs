@@ -144,6 +144,8 @@ errors! {
     ElectionNotLeader: Unknown, "election: not leader";
     ElectionNoLeader: Unknown, "election: no leader";
     MissingLeaderKey: Unknown, "\"leader\" field must be provided";
+    /// The request would take the member beyond its memory limit. etcd has no such error.
+    NoMemory: ResourceExhausted, "not enough memory for this request within the limit of this member; read or delete fewer keys at a time";
 }
 
 impl ClientError {

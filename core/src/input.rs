@@ -1,7 +1,6 @@
 //! The inputs of the core: requests of clients, messages of peers, and the results of effects.
-use crate::{MemberId, Ticket, store::StoredValue, view::Restored};
+use crate::{MemberId, Ticket, store::ColdRecords, view::Restored};
 use alloc::{boxed::Box, string::String, vec::Vec};
-use bytes::Bytes;
 use detcd_proto::{etcdserverpb::InternalRaftRequest, raftpb};
 
 #[derive(Debug)]
@@ -32,11 +31,14 @@ pub enum Input {
     /// The disk has no space for the write under way. The write waits, and nothing of it is on the disk.
     DiskFull,
     /// The answer to `Effect::WriteCheckpoint`: the checkpoint survives power loss, under the name by which a start
-    /// finds it. `bytes`: its size. `image`: the file, mapped into memory, or `None` if that failed. `large_values`:
-    /// their places in it; they become slices of it.
-    CheckpointDone { index: u64, bytes: u64, image: Option<Bytes>, large_values: Vec<StoredValue> },
+    /// finds it. `bytes`: its size. `cold`: records with their values in the file, or `None` if it cannot be mapped.
+    CheckpointDone { index: u64, bytes: u64, cold: Option<ColdRecords> },
     /// The answer to `Effect::WriteCheckpoint`: writing failed, and nothing of the checkpoint is left.
     CheckpointFailed { index: u64 },
+    /// The answer to `Effect::Spill`: records with their values in the file, or `None` if writing or mapping failed.
+    Spilled { cold: Option<ColdRecords> },
+    /// The process has come close to its memory limit, or is no longer.
+    MemoryTight { is_tight: bool },
     /// The answer to `Effect::SendCheckpoint`.
     CheckpointSent { to: MemberId, index: u64, shipment: Shipment },
     /// A leader's checkpoint has arrived completely, as a draft: a file that is not a checkpoint of this member's

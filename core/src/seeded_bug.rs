@@ -279,6 +279,14 @@ bugs! {
         "a restarted member does not offer the entries of its log to the archive";
     ArchiveRestoresNoLeases = "archive_restores_no_leases", "own", "":
         "a restore skips the grants of leases, as one from watch events does";
+    ColdPlacesKept = "cold_places_kept", "own", "":
+        "records that move to the next checkpoint keep their distances, although its pages break at other records";
+    IndexNeverShrinks = "index_never_shrinks", "own", "":
+        "a compaction does not lower the estimate of the index's memory, so that NOSPACE stays";
+    LearnerReadsLocally = "learner_reads_locally", "own", "":
+        "a learner answers linearizable reads without asking the leader";
+    LearnerTrustsSilentLeader = "learner_trusts_silent_leader", "own", "":
+        "a learner that is cut off names its leader for ever";
 }
 
 /// The seeded bug that a member runs with, if any.

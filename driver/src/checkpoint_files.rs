@@ -50,6 +50,10 @@ pub fn draft(path: &str) -> String {
     format!("{FOLDER}/{}.{name}", snap::DRAFT)
 }
 
+pub fn spill() -> String {
+    draft("spill")
+}
+
 pub fn broken(path: &str) -> String {
     format!("{path}{}", snap::BROKEN)
 }

@@ -3,27 +3,24 @@
 //! A failed write never ends the member: the log is complete, and the core tries again later. Two orders
 //! matter: a file is synced before it gets its name, and the core is told after the folder is synced.
 use crate::{
-    Disk, Fault, File, Level, Runtime,
+    Disk, File, Level, Runtime,
     checkpoint_files::{self as files, FileKind},
     latch::Latch,
     log_writer::{self, path},
     mailbox::Mailbox,
-    mapped_files::MappedFiles,
+    memory,
     meters::Meters,
 };
 use bytes::Bytes;
 use detcd_core::{
-    Input, Limits, Line, Moment, SeededBug, SeededBugs, Span, View,
+    Config, Input, Line, Moment, SeededBug, Span, View,
     checkpoint::{Image, LogPosition, Summing, Sums, snap},
-    store::StoredValue,
+    store::Packer,
     wal::{SegmentName, obsolete_segments},
 };
 use detcd_proto::raftpb;
 use std::{io, sync::Arc};
 
-/// How long to wait for readers of removed images. Space in use for longer is freed after a later order.
-const READERS_TIMEOUT: Span = Span::secs(5);
-const POLL_INTERVAL: Span = Span::millis(20);
 /// The longest pause after a sync. Slow disks would hold up a checkpoint for too long with more.
 const PAUSE_MAX: Span = Span::millis(5);
 
@@ -38,27 +35,20 @@ pub struct CheckpointWriter<R: Runtime> {
     pub inbox: Mailbox<Input>,
     pub stopping: Latch,
     pub meters: Arc<Meters>,
-    pub mapped: MappedFiles<<R::Disk as Disk>::File>,
-    pub limits: Limits,
-    pub bugs: SeededBugs,
+    pub config: Arc<Config>,
 }
 
 pub async fn run<R: Runtime>(writer: CheckpointWriter<R>) {
     let mut batch = Vec::new();
-    // Images whose space may still be in use.
-    let mut removed: Vec<String> = Vec::new();
     while writer.work.recv_batch(&mut batch, 1).await {
         for order in batch.drain(..) {
             match order {
                 Order::Write { view, log_position } => writer.write_and_report(*view, &log_position).await,
                 Order::Forget { checkpoints_below, log_upto } => {
-                    removed.extend(writer.forget_checkpoints(checkpoints_below).await);
+                    writer.forget_checkpoints(checkpoints_below).await;
                     writer.forget_log(log_upto).await;
                 }
             }
-            removed.retain(|name| writer.mapped.uses(name));
-            writer.wait_for_readers(&removed).await;
-            writer.mapped.prune();
         }
     }
 }
@@ -68,7 +58,7 @@ pub struct WrittenImage {
     /// The content of the `.snap` file.
     message: raftpb::Snapshot,
     pub sums: Sums,
-    large_values: Vec<StoredValue>,
+    packer: Packer,
 }
 
 impl<R: Runtime> CheckpointWriter<R> {
@@ -79,28 +69,26 @@ impl<R: Runtime> CheckpointWriter<R> {
             inbox: self.inbox.clone(),
             stopping: self.stopping.clone(),
             meters: self.meters.clone(),
-            mapped: self.mapped.clone(),
-            limits: self.limits,
-            bugs: self.bugs,
+            config: self.config.clone(),
         }
     }
 
     async fn write_and_report(&self, view: View, log_position: &LogPosition) {
         let index = log_position.index;
-        match self.write_verified(view, log_position).await {
-            Ok(Some(_)) if self.bugs.has(SeededBug::SnapWalOrder) => {}
-            Ok(Some(WrittenImage { sums, large_values, .. })) => {
-                let (name, bytes) = (files::image(index), sums.image_len());
-                let image = match self.rt.disk().open(&name).await {
-                    Ok(file) => self.mapped.map(&name, file, sums).await,
+        match self.write(view, log_position).await {
+            Ok(Some(_)) if self.config.bugs.has(SeededBug::SnapWalOrder) => {}
+            Ok(Some(WrittenImage { sums, packer, .. })) => {
+                let mapped = match self.rt.disk().open(&files::image(index)).await {
+                    Ok(mut file) => memory::map(&mut file, &self.config).await,
                     Err(_) => None,
                 };
-                self.inbox.push_completion(Input::CheckpointDone { index, bytes, image, large_values });
+                let cold = mapped.map(|mapped| packer.finish(mapped));
+                self.inbox.push_completion(Input::CheckpointDone { index, bytes: sums.image_len(), cold });
             }
             // The member is stopping. The next start removes the temporary file.
             Ok(None) => {}
             Err(error) => {
-                if self.bugs.has(SeededBug::SnapWalOrder) {
+                if self.config.bugs.has(SeededBug::SnapWalOrder) {
                     return;
                 }
                 self.rt.log(
@@ -122,7 +110,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         let names = self.list(files::FOLDER).await;
         let is_whole = names.iter().any(|name| small == format!("{}/{name}", files::FOLDER));
         for name in [small, files::sums(index), files::image(index)] {
-            if !self.bugs.has(SeededBug::FailedCheckpointStays) {
+            if !self.config.bugs.has(SeededBug::FailedCheckpointStays) {
                 self.remove(&files::draft(&name)).await;
             }
             if !is_whole {
@@ -131,27 +119,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         }
     }
 
-    /// Writes a checkpoint whose values may come from mapped files. Returns None if the member stopped
-    /// first.
-    async fn write_verified(
-        &self,
-        view: View,
-        log_position: &LogPosition,
-    ) -> io::Result<Option<WrittenImage>> {
-        // Keeps its values mapped until they are verified.
-        let written = view.clone();
-        let Some(image) = self.draft(view, log_position).await? else { return Ok(None) };
-        if let Err(why) = self.mapped.verify(&written.keyspace).await {
-            // Another attempt would fail, too. The next start has other ways to the same state.
-            self.rt.halt(Fault(format!("values in memory are a part of a damaged file: {why}"))).await;
-            return Ok(None);
-        }
-        drop(written);
-        self.complete(&image, log_position).await?;
-        Ok(Some(image))
-    }
-
-    /// Like `write_verified`, for a state whose values were read just now.
+    /// Returns None if the member stopped first.
     pub async fn write(&self, view: View, log_position: &LogPosition) -> io::Result<Option<WrittenImage>> {
         let Some(image) = self.draft(view, log_position).await? else { return Ok(None) };
         self.complete(&image, log_position).await?;
@@ -164,18 +132,20 @@ impl<R: Runtime> CheckpointWriter<R> {
         // The `.snap` file contains the members, and needs the view before it is laid out as an image.
         let message = snap::message(&view, log_position);
         let mut image = Image::new(view, log_position);
+        let mut packer =
+            Packer::new(self.config.has_small_values_cold(image.len())).with_bugs(self.config.bugs);
         let mut file = self.create_temporary(&files::image(log_position.index)).await?;
         let (mut sums, mut unsynced) = (Summing::default(), 0);
-        let usual = self.limits.checkpoint_pieces_synced;
+        let usual = self.config.limits.checkpoint_pieces_synced;
         let mut together = usual;
-        let piece_bytes = self.limits.checkpoint_piece_bytes;
+        let piece_bytes = self.config.limits.checkpoint_piece_bytes;
         loop {
             let mut piece =
                 Vec::with_capacity(piece_bytes.min(usize::try_from(image.len()).unwrap_or(piece_bytes)));
             if self.stopping.is_open() {
                 return Ok(None);
             }
-            if !image.next(piece_bytes, &mut piece) {
+            if !image.next_packed(piece_bytes, &mut piece, Some(&mut packer)) {
                 break;
             }
             sums.feed(&piece);
@@ -193,13 +163,12 @@ impl<R: Runtime> CheckpointWriter<R> {
                 }
             }
         }
-        if self.bugs.has(SeededBug::SnapWalOrder) {
-            let (index, bytes, large_values) = (log_position.index, sums.fed(), Vec::new());
-            self.inbox.push_completion(Input::CheckpointDone { index, bytes, image: None, large_values });
+        if self.config.bugs.has(SeededBug::SnapWalOrder) {
+            let (index, bytes) = (log_position.index, sums.fed());
+            self.inbox.push_completion(Input::CheckpointDone { index, bytes, cold: None });
         }
         self.meters.snap_db_fsync.observe(self.sync(&mut file).await?);
-        let (sums, large_values) = (sums.finish(), image.into_large_values());
-        Ok(Some(WrittenImage { begun, message, sums, large_values }))
+        Ok(Some(WrittenImage { begun, message, sums: sums.finish(), packer }))
     }
 
     /// Gives the image its name, and adds the other files.
@@ -215,7 +184,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         let synced =
             self.save(&files::snap(log_position.term, log_position.index), Bytes::from(snap)).await?;
         self.meters.snap_fsync.observe(synced);
-        if !self.bugs.has(SeededBug::SnapRenameNoDirsync) {
+        if !self.config.bugs.has(SeededBug::SnapRenameNoDirsync) {
             disk.sync_dir(files::FOLDER).await?;
         }
         self.meters.snap_save.observe(self.rt.now() - begun);
@@ -248,33 +217,14 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(took)
     }
 
-    /// Returns the names of the removed files.
-    async fn forget_checkpoints(&self, below: u64) -> Vec<String> {
-        let mut removed = Vec::new();
+    async fn forget_checkpoints(&self, below: u64) {
         for name in self.list(files::FOLDER).await {
             let path = format!("{}/{name}", files::FOLDER);
             if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
                 && index < below
-                && !(self.bugs.has(SeededBug::OldSumsStay) && path == files::sums(index))
-                && self.remove(&path).await
+                && !(self.config.bugs.has(SeededBug::OldSumsStay) && path == files::sums(index))
             {
-                removed.push(path);
-            }
-        }
-        removed
-    }
-
-    /// The state that a leader's snapshot replaces is in use for a moment longer. The next order does not wait for that:
-    /// another member may need its checkpoint. The wait goes on after it, because a full disk may bring no further order.
-    async fn wait_for_readers(&self, removed: &[String]) {
-        let deadline = self.rt.now() + READERS_TIMEOUT;
-        while removed.iter().any(|name| self.mapped.uses(name))
-            && self.work.len() == 0
-            && self.rt.now() < deadline
-        {
-            let pause = self.rt.sleep_until(self.rt.now() + POLL_INTERVAL);
-            if self.stopping.or_open(pause).await.is_none() {
-                return;
+                self.remove(&path).await;
             }
         }
     }

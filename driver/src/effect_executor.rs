@@ -14,7 +14,7 @@ use crate::{
     telemetry,
     watch_hubs::WatchHubs,
 };
-use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span};
+use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, store::Keyspace};
 use std::sync::Arc;
 
 pub struct EffectExecutor<R: Runtime> {
@@ -22,6 +22,7 @@ pub struct EffectExecutor<R: Runtime> {
     pub me: MemberId,
     pub log: Mailbox<Write>,
     pub checkpoints: Mailbox<Order>,
+    pub spills: Mailbox<Box<Keyspace>>,
     /// Snapshots to send to peers.
     pub outgoing: Mailbox<Outgoing>,
     pub decisions: Mailbox<Decision>,
@@ -54,6 +55,7 @@ impl<R: Runtime> EffectExecutor<R> {
             Effect::WriteCheckpoint { view, log_position } => {
                 self.checkpoint(Order::Write { view, log_position })
             }
+            Effect::Spill { keyspace } => self.spills.push_completion(keyspace),
             Effect::Forget { checkpoints_below, log_upto } => {
                 self.checkpoint(Order::Forget { checkpoints_below, log_upto });
             }
@@ -121,6 +123,7 @@ impl<R: Runtime> EffectExecutor<R> {
         self.watch_hubs.stop();
         self.log.close();
         self.checkpoints.close();
+        self.spills.close();
         self.outgoing.close();
         self.decisions.close();
         self.versions.close();

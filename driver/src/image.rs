@@ -1,10 +1,10 @@
 //! Reads a checkpoint's image. With checksums, each block is verified before any of it is used.
 //!
 //! A mapped image is verified as a whole first. Any other is read once, block by block.
-use crate::{Disk, File, Runtime, mailbox::Mailbox, mapped_files::MappedFiles};
+use crate::{Disk, File, Runtime, mailbox::Mailbox, memory};
 use bytes::{Bytes, BytesMut};
 use detcd_core::{
-    Limits, SeededBugs,
+    Config,
     checkpoint::{Damage, Loaded, Loader, Sums},
 };
 use std::{fmt, io};
@@ -43,41 +43,32 @@ pub struct Image<F> {
     is_sound: Vec<bool>,
     /// The last block read, and its number.
     last: Option<(usize, Bytes)>,
-    mapped: Option<Mapped>,
-}
-
-/// The whole file twice: what is read through `pages` does not stay in memory.
-struct Mapped {
-    pages: Bytes,
-    /// The mapping that large values become slices of.
-    values: Bytes,
+    /// The whole file, for loading it. Values get another mapping, so that what is read through this one does not stay.
+    pages: Option<Bytes>,
 }
 
 impl<F: File> Image<F> {
     pub fn new(file: F, sums: Option<Sums>) -> Image<F> {
         let blocks = sums.as_ref().map_or(0, Sums::blocks);
-        Image { file, sums, is_sound: vec![false; blocks], last: None, mapped: None }
+        Image { file, sums, is_sound: vec![false; blocks], last: None, pages: None }
     }
 
     /// Opens a file that will not change any more, and maps it into memory if possible.
-    pub async fn open<R: Runtime>(
-        rt: &R,
-        files: &MappedFiles<F>,
-        name: &str,
-        sums: Sums,
-    ) -> Result<Image<F>, Unusable>
+    pub async fn open<R: Runtime>(rt: &R, name: &str, sums: Sums) -> Result<Image<F>, Unusable>
     where
         R::Disk: Disk<File = F>,
     {
         let mut file = rt.disk().open(name).await?;
-        let mut mapped = None;
-        if let Ok(pages) = file.map().await {
+        let pages = file.map().await.ok();
+        if pages.is_some() {
             verify(rt, name, &sums).await?;
-            let again = rt.disk().open(name).await?;
-            let values = files.map(name, again, sums.clone()).await;
-            mapped = values.map(|values| Mapped { pages, values });
         }
-        Ok(Image { mapped, ..Image::new(file, Some(sums)) })
+        Ok(Image { pages, ..Image::new(file, Some(sums)) })
+    }
+
+    /// Like [`Image::open`], for a file without checksums.
+    pub async fn without_sums(mut file: F) -> Image<F> {
+        Image { pages: file.map().await.ok(), ..Image::new(file, None) }
     }
 
     /// Returns fewer than `length` bytes only at the end.
@@ -102,15 +93,18 @@ impl<F: File> Image<F> {
     }
 
     /// Loads the state, and verifies every block.
-    pub async fn load(mut self, bytes: u64, limits: &Limits, bugs: SeededBugs) -> Result<Loaded, Unusable> {
-        let mut loader = Loader::new(bytes, bugs).with_reads(limits.checkpoint_read_bytes);
-        if let Some(Mapped { pages, values }) = self.mapped {
-            let mut loader = loader.with_image(values);
+    pub async fn load(mut self, bytes: u64, config: &Config) -> Result<Loaded, Unusable> {
+        let mut loader = Loader::new(bytes, config.bugs).with_reads(config.limits.checkpoint_read_bytes);
+        if let Some(pages) = self.pages.take()
+            && let Some(values) = memory::map(&mut self.file, config).await
+        {
+            let mut loader = loader.with_image(values, config.has_small_values_cold(bytes));
             while let Some((offset, length)) = loader.wants() {
                 let rest = usize::try_from(offset).ok().and_then(|offset| pages.get(offset..));
                 let rest = rest.unwrap_or_default();
                 loader.give(rest.get(..length).unwrap_or(rest))?;
             }
+            drop(pages);
             return Ok(loader.finish()?);
         }
         while let Some((offset, length)) = loader.wants() {
@@ -170,7 +164,7 @@ async fn verify<R: Runtime>(rt: &R, name: &str, sums: &Sums) -> Result<(), Unusa
 }
 
 /// The blocks are read from the disk, not through a mapping: a block that cannot be read is an error there.
-pub async fn verify_blocks(
+async fn verify_blocks(
     file: &mut impl File,
     sums: &Sums,
     blocks: impl Iterator<Item = usize> + Send,

@@ -174,6 +174,10 @@ pub struct Meters {
     pub recording: Count,
     /// Recordings that ended before the member.
     pub recordings_failed: Count,
+    /// Bytes written to spill files.
+    pub spilled_bytes: Count,
+    /// Requests that did not fit into the memory limit.
+    pub memory_refusals: Count,
     /// Changes to a new leader.
     pub leader_changes: Count,
     /// When this member heard of the leader, in nanoseconds since 1970. A gauge.
@@ -243,6 +247,8 @@ impl Default for Meters {
             snapshots: Mutex::default(),
             recording: Count::default(),
             recordings_failed: Count::default(),
+            spilled_bytes: Count::default(),
+            memory_refusals: Count::default(),
             leader_changes: Count::default(),
             leader_since: Count::default(),
             late_heartbeats: Count::default(),

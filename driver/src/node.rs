@@ -10,7 +10,7 @@ use crate::{
     latest_state::LatestState,
     log_writer::{self, LogWriter},
     mailbox::Mailbox,
-    mapped_files::MappedFiles,
+    memory,
     meters::Meters,
     peers,
     pending_requests::{PendingRequests, Turn},
@@ -19,6 +19,7 @@ use crate::{
     recovery,
     size_probe::SizeProbe,
     snapshot_transfer as transfer,
+    spill_writer::SpillWriter,
     turn::{self, Turns},
     versions,
     watch_hubs::{self, HubTurns, WatchHubs},
@@ -28,7 +29,7 @@ use detcd_core::{
     SeededBug, Span, StateUpdate, auth::Principal, saved::Sizes, state::tally, watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 /// A removed member keeps running for this long, or for two election timeouts, unless the others know of the removal
 /// before: they may need its vote once more.
@@ -54,6 +55,8 @@ pub(crate) struct Inner<R: Runtime> {
     pub trusted: Latch,
     pub inbound_streams: transfer::InboundStreams,
     size_probe: SizeProbe,
+    /// The memory that large requests are about to use, in bytes.
+    pub reserved: AtomicU64,
     pub archiver: Option<Arc<Archiver>>,
 }
 
@@ -122,8 +125,8 @@ async fn assemble<R: Runtime>(
 ) -> Result<Assembled<R>, Fault> {
     let limits = config.limits;
     limits.check().map_err(Fault)?;
-    let mapped = MappedFiles::default();
-    let found = recovery::recover(rt, &mapped, &config).await?;
+    let (config, meters, stopping) = (Arc::new(config), Arc::new(Meters::default()), Latch::default());
+    let found = recovery::recover(rt, &config).await?;
     let (recovered, open) = match found {
         Some((recovered, open)) => {
             let metadata = &recovered.log.metadata;
@@ -139,7 +142,17 @@ async fn assemble<R: Runtime>(
         None => (None, None),
     };
     let mut effects = Effects::default();
-    let mut replica = Replica::boot(config.clone(), recovered, rt.entropy(), rt.now(), &mut effects);
+    let spills = SpillWriter {
+        rt: rt.clone(),
+        config: config.clone(),
+        meters: meters.clone(),
+        stopping: stopping.clone(),
+    };
+    let now = rt.now();
+    let mut replica = Replica::begin_boot(Config::clone(&config), recovered, rt.entropy(), now, &mut effects);
+    while let Some(keyspace) = replica.replay(now, &mut effects) {
+        replica.replayed_spill(now, spills.spill(keyspace).await);
+    }
     if rt.traces_raft() {
         replica.trace_raft();
     }
@@ -168,7 +181,6 @@ async fn assemble<R: Runtime>(
         bugs: config.bugs,
     };
     let replies_max = config.watch_replies_max;
-    let meters = Arc::new(Meters::default());
     // No note reports a version that comes from a checkpoint.
     if let Some(version) = &first.view.cluster_version {
         meters.cluster_versions.note(version.to_string());
@@ -178,20 +190,21 @@ async fn assemble<R: Runtime>(
     let inbox = Mailbox::bounded(limits.inbox);
     let inner = Arc::new(Inner {
         rt: rt.clone(),
-        config: Arc::new(config),
+        config,
         pending: PendingRequests::new(inbox.clone()),
         latest_state: LatestState::new(first),
         watch_hubs,
         meters: meters.clone(),
         credentials: Arc::new(Credentials::new(authentication)),
         inbox: inbox.clone(),
-        stopping: Latch::default(),
+        stopping,
         stopped: Latch::default(),
         expelled: Latch::default(),
         released: Latch::default(),
         trusted: Latch::default(),
         inbound_streams: transfer::InboundStreams::default(),
         size_probe: SizeProbe::default(),
+        reserved: AtomicU64::default(),
         archiver,
     });
     let node = Node(inner, Caller::default());
@@ -200,6 +213,7 @@ async fn assemble<R: Runtime>(
         me: node.0.config.me.id,
         log: Mailbox::bounded(1),
         checkpoints: Mailbox::bounded(1),
+        spills: Mailbox::bounded(1),
         outgoing: Mailbox::bounded(1),
         decisions: Mailbox::bounded(1),
         latest_state: node.0.latest_state.clone(),
@@ -224,12 +238,14 @@ async fn assemble<R: Runtime>(
         inbox: inbox.clone(),
         stopping: node.0.stopping.clone(),
         meters: meters.clone(),
-        mapped,
-        limits,
-        bugs,
+        config: node.0.config.clone(),
     };
     start_snapshot_transfer(&node, &executor, &checkpoints);
     rt.spawn_pinned("checkpoint-writer", checkpoint_writer::run(checkpoints));
+    rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
+    if let Some(budget) = node.config().memory {
+        rt.spawn_pinned("memory-watch", memory::watch(node.clone(), budget, inbox.clone()));
+    }
     let stopping = node.0.stopping.clone();
     let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
     let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
@@ -253,7 +269,7 @@ fn start_snapshot_transfer<R: Runtime>(
     executor: &EffectExecutor<R>,
     writer: &CheckpointWriter<R>,
 ) {
-    let CheckpointWriter { rt, inbox, stopping, meters, limits, bugs, .. } = writer;
+    let CheckpointWriter { rt, inbox, stopping, meters, .. } = writer;
     let (rt, received_snapshots, config) =
         (rt.clone(), transfer::ReceivedSnapshots::default(), node.config());
     let sender = transfer::Sender {
@@ -262,7 +278,7 @@ fn start_snapshot_transfer<R: Runtime>(
         inbox: inbox.clone(),
         stopping: stopping.clone(),
         meters: meters.clone(),
-        limits: *limits,
+        limits: config.limits,
     };
     let receiver = transfer::Receiver {
         rt: rt.clone(),
@@ -272,7 +288,7 @@ fn start_snapshot_transfer<R: Runtime>(
         received_snapshots: received_snapshots.clone(),
         me: config.me.id,
         bytes_max: transfer::bytes_max(config.quota_backend_bytes),
-        synced_bytes: limits.snapshot_synced_bytes as u64,
+        synced_bytes: config.limits.snapshot_synced_bytes as u64,
         inbound_streams: node.0.inbound_streams.clone(),
     };
     let installer = transfer::Installer {
@@ -281,7 +297,6 @@ fn start_snapshot_transfer<R: Runtime>(
         inbox: inbox.clone(),
         received_snapshots,
         writer: writer.with_work(Mailbox::bounded(1)),
-        bugs: *bugs,
     };
     rt.spawn("snapshot-sender", sender.run());
     rt.spawn("snapshot-receiver", receiver.run());

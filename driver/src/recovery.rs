@@ -8,7 +8,6 @@ use crate::{
     damage,
     image::{Image, Unusable},
     log_writer::{FOLDER, OpenSegment, path},
-    mapped_files::MappedFiles,
 };
 use bytes::Bytes;
 use detcd_core::{
@@ -29,13 +28,9 @@ use std::{
 /// The recovered state, and the last segment of the log, open at its end.
 pub type Recovery<F> = (Recovered, OpenSegment<F>);
 
-/// The images that large values are parts of.
-pub type Files<R> = MappedFiles<<<R as Runtime>::Disk as Disk>::File>;
-
 /// Reads the member's state from its disk. Returns `None` if there is no log yet.
 pub async fn recover<R: Runtime>(
     rt: &R,
-    mapped: &Files<R>,
     config: &Config,
 ) -> Result<Option<Recovery<<R::Disk as Disk>::File>>, Fault> {
     let disk = rt.disk();
@@ -60,7 +55,12 @@ pub async fn recover<R: Runtime>(
         let name = path(segment);
         let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
         let length = file.len().await.map_err(fault("reading", &name))?;
-        let bytes = file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?;
+        // The log can be larger than a memory limit. Only its last segment will change.
+        let mapped = if config.memory.is_some() && segment != last { file.map().await.ok() } else { None };
+        let bytes = match mapped {
+            Some(bytes) => bytes,
+            None => file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?,
+        };
         if let Err(why) = reader.shared_segment(segment, &bytes, segment == last) {
             return Err(damage::of_log(&why, reader, &bytes, last));
         }
@@ -69,7 +69,7 @@ pub async fn recover<R: Runtime>(
     }
     let mut log = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
     let mut open = open.expect("there is a last segment");
-    let checkpoint = load_checkpoint(rt, mapped, &mut log, config).await?;
+    let checkpoint = load_checkpoint(rt, &mut log, config).await?;
 
     let (tail, name) = (log.tail, path(last));
     if tail.extra_bytes > 0 && !config.bugs.has(SeededBug::WalTailNotZeroed) {
@@ -131,7 +131,6 @@ async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: 
 /// the leader has the state.
 async fn load_checkpoint<R: Runtime>(
     rt: &R,
-    mapped: &Files<R>,
     log: &mut Replayed,
     config: &Config,
 ) -> Result<Option<Restored>, Fault> {
@@ -166,7 +165,7 @@ async fn load_checkpoint<R: Runtime>(
         match choice {
             Choice::Read(candidate) => {
                 let index = candidate.start.index;
-                let read = load(rt, mapped, log, candidate, &parts, config).await;
+                let read = load(rt, log, candidate, &parts, config).await;
                 let path = image_path(candidate);
                 let read = read.map(|found| restored = Some(found)).map_err(|why| match why {
                     Unusable::Unreadable(error) => ReadError::Disk(format!("{path}: {error}")),
@@ -249,7 +248,6 @@ fn image_path(candidate: Candidate) -> String {
 
 async fn load<R: Runtime>(
     rt: &R,
-    mapped: &Files<R>,
     log: &Replayed,
     Candidate { start, is_backend }: Candidate,
     parts: &BTreeMap<u64, Vec<String>>,
@@ -282,11 +280,11 @@ async fn load<R: Runtime>(
         let image = if config.bugs.has(SeededBug::ImageSumsIgnored) {
             Image::new(image, None)
         } else {
-            Image::open(rt, mapped, &name, sums).await?
+            Image::open(rt, &name, sums).await?
         };
         (image, bytes)
     };
-    let Loaded { view, mut log_position, .. } = image.load(bytes, &config.limits, config.bugs).await?;
+    let Loaded { view, mut log_position, .. } = image.load(bytes, config).await?;
     // This also refuses a `db` that etcd has written to since: its state is ahead of the mark, and has to be imported.
     if (log_position.index, log_position.term) != (start.index, start.term) {
         return Err(damaged(&format!(
@@ -309,13 +307,13 @@ async fn load<R: Runtime>(
 async fn open_backend<R: Runtime>(rt: &R) -> io::Result<(Image<<R::Disk as Disk>::File>, u64)> {
     let mut file = rt.disk().open(&files::backend()).await?;
     let bytes = file.len().await?;
-    Ok((Image::new(file, None), bytes))
+    Ok((Image::without_sums(file).await, bytes))
 }
 
 /// The index of the state in `db`; None if it cannot be read.
 async fn backend_index<R: Runtime>(rt: &R, config: &Config) -> Option<u64> {
     let (image, bytes) = open_backend(rt).await.ok()?;
-    Some(image.load(bytes, &config.limits, config.bugs).await.ok()?.log_position.index)
+    Some(image.load(bytes, config).await.ok()?.log_position.index)
 }
 
 /// Whether the folder has a `db` that is not empty. Members keep an empty one, so that etcd can start on their

@@ -58,6 +58,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn announce(&self, _line: Line) {}
     /// Notes when steps of the current call ended. Called on the task that serves the call, for logs and traces only.
     fn note_steps(&self, _ended: &[(Step, Moment)]) {}
+    /// The memory of this process that the system cannot take back, in bytes, if that is known.
+    fn memory_used(&self) -> Option<u64> {
+        None
+    }
     /// Whether a checker wants every step of Raft. Asked once, at the start.
     fn traces_raft(&self) -> bool {
         false
@@ -146,6 +150,10 @@ pub trait File: Send + 'static {
     ///
     /// Errors: `Unsupported` where the system has no such memory or the file is better copied.
     fn map(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
+        async { Err(io::ErrorKind::Unsupported.into()) }
+    }
+    /// Like [`File::map`], but the system reads only the pages that are used, and none around them.
+    fn map_for_random_reads(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
 }

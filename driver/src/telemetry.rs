@@ -75,6 +75,7 @@ fn level(note: &Note) -> Level {
         | Note::AlarmRaised { .. }
         | Note::AlarmCleared { .. }
         | Note::SpaceLow { .. }
+        | Note::IndexFull { .. }
         | Note::CompactionFailed { .. }
         | Note::LeaseNotRevoked { .. }
         | Note::SnapshotNeeded { .. }

@@ -53,6 +53,8 @@ pub enum Kind {
     Requests(Request),
     /// `per_stream` watchers of one key on each of `clients` streams, while another connection changes the key.
     Watch { per_stream: u32 },
+    /// The same watchers, while another load changes the key for longer than this one lasts.
+    Listen { per_stream: u32 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +136,9 @@ pub fn run(load: &Load) -> Result<Report, String> {
             threads.push(scope.spawn(move || {
                 ended(match load.kind {
                     Kind::Requests(request) => requests::run(load, request, shared, number),
-                    Kind::Watch { per_stream } => watches::listen(load, per_stream, shared, number),
+                    Kind::Watch { per_stream } | Kind::Listen { per_stream } => {
+                        watches::listen(load, per_stream, shared, number)
+                    }
                 })
             }));
         }
@@ -150,7 +154,7 @@ pub fn run(load: &Load) -> Result<Report, String> {
         }
         report.latencies.sort_unstable();
         report.disturbed_latencies.sort_unstable();
-        if !matches!(load.kind, Kind::Watch { .. }) {
+        if matches!(load.kind, Kind::Requests(_)) {
             report.count = (report.latencies.len() + report.disturbed_latencies.len()) as u64;
         }
         Ok(report)
@@ -173,7 +177,7 @@ fn measure(load: &Load, shared: &Shared, threads: u32) -> Report {
             std::thread::sleep(POLL_INTERVAL.min(time));
         }
     };
-    if let Kind::Watch { per_stream } = load.kind {
+    if let Kind::Watch { per_stream } | Kind::Listen { per_stream } = load.kind {
         let all = u64::from(load.clients * per_stream);
         while shared.watchers.load(Relaxed) < all && shared.ended.load(Relaxed) == 0 {
             std::thread::sleep(POLL_INTERVAL);

@@ -10,7 +10,7 @@ use detcd_load::{Amount, Kind, Load, Request, percentile};
 const USAGE: &str = "\
 Usage: load ADDRESS REQUEST [NAME=VALUE]...
 
-REQUEST: put, get, serializable-get, txn, range, or watch
+REQUEST: put, get, serializable-get, txn, range, watch, or listen (watch without the puts)
 
   connections=1    connections, each with its own thread
   clients=1        requests in flight on all connections; streams of watchers
@@ -66,6 +66,7 @@ fn parse(args: &[String]) -> Result<Load, String> {
         kind: match request_kind {
             Some(kind) => Kind::Requests(kind),
             None if request == "watch" => Kind::Watch { per_stream: 1 },
+            None if request == "listen" => Kind::Listen { per_stream: 1 },
             None => return Err(format!("unknown request {request}")),
         },
         connections: 1,
@@ -83,7 +84,10 @@ fn parse(args: &[String]) -> Result<Load, String> {
         match name {
             "connections" => load.connections = number(value)?,
             "clients" => load.clients = number(value)?,
-            "per-stream" => load.kind = Kind::Watch { per_stream: number(value)? },
+            "per-stream" => match &mut load.kind {
+                Kind::Watch { per_stream } | Kind::Listen { per_stream } => *per_stream = number(value)?,
+                Kind::Requests(_) => return Err(format!("{setting}: only watchers have streams")),
+            },
             "keys" => load.keys = number(value)?,
             "value" => load.value_bytes = number(value)? as usize,
             "seconds" => load.amount = Amount::For(Duration::from_secs(number(value)?.into())),

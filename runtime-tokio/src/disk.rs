@@ -6,6 +6,7 @@ mod reserve;
 
 use bytes::Bytes;
 use detcd_driver::{Disk, File};
+pub use mapping::map;
 use reserve::Reserve;
 use rustix::{buffer::spare_capacity, io::Errno};
 use std::{
@@ -228,7 +229,11 @@ impl File for DataFile {
     async fn map(&mut self) -> io::Result<Bytes> {
         #[cfg(feature = "seeded-bugs")]
         self.unsynced.write_to(&mut self.file)?;
-        mapping::map(&self.file, &self.path).map_err(with_path(&self.path))
+        map(&self.file, &self.path).map_err(with_path(&self.path))
+    }
+
+    async fn map_for_random_reads(&mut self) -> io::Result<Bytes> {
+        mapping::map_with(&self.file, &self.path, libc::MADV_RANDOM).map_err(with_path(&self.path))
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {

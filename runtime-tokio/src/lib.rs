@@ -14,6 +14,7 @@ pub mod grpc;
 pub mod http;
 pub mod jwt;
 pub mod log;
+pub mod memory;
 pub mod net;
 pub mod observe;
 mod passwords;

@@ -122,6 +122,10 @@ impl Runtime for Tokio {
         log_line(Level::Info, &line);
     }
 
+    fn memory_used(&self) -> Option<u64> {
+        crate::memory::used()
+    }
+
     fn recording(&self) -> Option<Recording> {
         self.0.recorder.as_ref().map(Recorder::recording)
     }

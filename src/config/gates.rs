@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 pub struct Gates {
     pub initial_corrupt_check: bool,
     pub compact_hash_check: bool,
+    pub learner_reads: bool,
 }
 
 /// etcd's gates. Gates with a value are fixed to it in detcd; none of them changes a response to a client.
@@ -21,6 +22,9 @@ const GATES: [(&str, Option<bool>); 9] = [
     ("TxnModeWriteWithSharedBuffer", Some(true)),
 ];
 
+/// A gate that etcd lacks. Only its own name sets it: `AllAlpha` in an existing unit file must not change what learners do.
+const LEARNER_READS: &str = "LearnerReads";
+
 /// Gates that set all others of their stage, unless these are set by name. Both corruption checks are alpha.
 const ALL: [&str; 2] = ["AllAlpha", "AllBeta"];
 
@@ -32,6 +36,7 @@ impl Gates {
         Ok(Gates {
             initial_corrupt_check: is_on("InitialCorruptCheck"),
             compact_hash_check: is_on("CompactHashCheck"),
+            learner_reads: given.get(LEARNER_READS) == Some(&true),
         })
     }
 
@@ -55,7 +60,7 @@ fn read(text: &str) -> Result<BTreeMap<&str, bool>, String> {
         let (name, value) = (name.trim(), value.trim());
         let is_on = crate::go::parse_bool(value)
             .map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
-        if GATES.iter().all(|(known, _)| *known != name) && !ALL.contains(&name) {
+        if GATES.iter().all(|(known, _)| *known != name) && !ALL.contains(&name) && name != LEARNER_READS {
             return Err(format!("unrecognized feature gate: {name}"));
         }
         given.insert(name, is_on);
@@ -81,6 +86,13 @@ mod tests {
         assert_eq!(parsed("AllAlpha = f"), (false, false));
         assert_eq!(parsed("CompactHashCheck=1,AllAlpha=0"), (false, true), "a gate's own name has priority");
         assert_eq!(parsed("CompactHashCheck=1,CompactHashCheck=0"), (true, false), "the last value counts");
+    }
+
+    #[test]
+    fn learners_serve_reads_only_if_that_is_asked_for_by_name() {
+        let texts =
+            ["", "AllAlpha=true,AllBeta=true", "LearnerReads=false", "LearnerReads=true,AllAlpha=false"];
+        assert_eq!(texts.map(|text| Gates::parse(text).unwrap().learner_reads), [false, false, false, true]);
     }
 
     #[test]

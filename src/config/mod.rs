@@ -9,6 +9,7 @@ mod flags;
 mod gates;
 mod host;
 mod join;
+mod memory;
 pub mod observation;
 pub mod recording;
 mod retention;
@@ -78,7 +79,7 @@ pub const FLAGS: &[Flag] = flags! {
     "downgrade-check-time" Duration "5s" "interval at which the leader checks whether a downgrade is complete; 0 disables the check";
     "corrupt-check-time" Duration "10m" "interval at which the leader compares the members' keyspace hashes; 0 disables the check";
     "compact-hash-check-time" Duration "1m" "interval at which the leader compares the members' compaction hashes";
-    "feature-gates" Gates "" "comma-separated name=bool pairs; InitialCorruptCheck and CompactHashCheck have an effect";
+    "feature-gates" Gates "" "comma-separated name=bool pairs; InitialCorruptCheck, CompactHashCheck and LearnerReads have an effect";
     "strict-reconfig-check" Switch "true" "reject membership changes that would cause quorum loss";
     "max-learners" Signed "1" "maximum number of learners";
     "initial-advertise-peer-urls" Urls "http://localhost:2380" "peer URLs to tell the rest of the cluster";
@@ -141,6 +142,7 @@ pub const FLAGS: &[Flag] = flags! {
     "auth-token" Text "simple" "auth token type and its options";
     "auth-token-ttl" Unsigned "300" "time (in seconds) after which an unused simple token expires";
     "bcrypt-cost" Unsigned "10" "bcrypt cost of password hashes, 4 to 31";
+    "memory-limit-bytes" Signed "0" "memory limit to stay within; 0 means that of the control group, negative none";
     "memory-mlock" Switch "false" "keep the memory of the process from being swapped out";
     "logger" Text "zap" "logger; only zap is supported";
     "log-format" Text "json" "json or console";
@@ -309,6 +311,7 @@ pub struct Settings {
     pub slow_request: Duration,
     pub slow_apply: Duration,
     pub memory_mlock: bool,
+    pub memory_limit: Option<u64>,
     pub observation: Observation,
     pub archive: Option<archive::Archive>,
     pub gates: Gates,
@@ -402,6 +405,7 @@ impl Settings {
                 .unwrap_or(SLOW_REQUEST),
             slow_apply: values.duration("warning-apply-duration"),
             memory_mlock: values.switch("memory-mlock"),
+            memory_limit: memory::limit(values)?,
             observation: Observation::from_values(values)?,
             archive: archive::Archive::from_values(values)?,
             gates: Gates::parse(values.text("feature-gates"))?,
@@ -480,7 +484,7 @@ impl Settings {
         };
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let given = |number: u64| (number > 0).then_some(number);
-        let usual = Config::new(me, cluster_id, bootstrap);
+        let usual = memory::within(self.memory_limit, Config::new(me, cluster_id, bootstrap));
         Ok(Config {
             heartbeat_interval: Span::millis(self.heartbeat_ms),
             election_timeout: Span::millis(self.election_ms),
@@ -497,6 +501,7 @@ impl Settings {
             snapshot_catchup_entries: given(self.snapshot_catchup_entries)
                 .unwrap_or(usual.snapshot_catchup_entries),
             promote_learners: self.promote_learners,
+            learner_reads: self.gates.learner_reads,
             force_new_cluster: self.force_new_cluster,
             watch_progress_interval: span(self.watch_progress_interval)
                 .unwrap_or(usual.watch_progress_interval),

@@ -10,7 +10,9 @@ use detcd_core::SeededBugs;
 use detcd_core::checkpoint::{
     Image, Inspected, Inspector, Loaded, Loader, Located, Locator, Planning, Sink, Summing, Sums, Walk, snap,
 };
+use detcd_core::config::COLD_FROM_BYTES;
 use detcd_core::wal::{Reader, Replayed, SegmentName, contiguous_segments};
+use detcd_runtime_tokio::disk;
 use sha2::{Digest as _, Sha256};
 
 use crate::go::describe;
@@ -42,7 +44,14 @@ fn feed<S: Sink>(mut walk: Walk<S>, file: &File) -> Result<Walk<S>, String> {
 pub fn load(path: &Path) -> Result<Loaded, String> {
     let file = open(path)?;
     let len = length(&file)?;
-    feed(Loader::new(len, SeededBugs::NONE), &file)?.finish().map_err(|damage| damage.to_string())
+    let mut loader = Loader::new(len, SeededBugs::NONE);
+    // The values of a large file may not fit into memory.
+    if len >= COLD_FROM_BYTES
+        && let Ok(image) = disk::map(&file, path)
+    {
+        loader = loader.with_image(image.into(), true);
+    }
+    feed(loader, &file)?.finish().map_err(|damage| damage.to_string())
 }
 
 pub fn inspect(path: &Path) -> Result<Inspected, String> {
@@ -234,9 +243,14 @@ pub fn replay(folder: &Path) -> Result<Replayed, String> {
     let mut reader = Reader::new(SeededBugs::NONE);
     for segment in whole {
         let path = folder.join(segment.file_name());
-        let bytes = fs::read(&path).map_err(|error| describe("read", &path, &error))?;
         let is_last = whole.last() == Some(segment);
-        reader.segment(*segment, &bytes, is_last).map_err(|damage| damage.to_string())?;
+        // The log may not fit into memory. Only its last segment can change.
+        let bytes = match open(&path).ok().filter(|_| !is_last).and_then(|file| disk::map(&file, &path).ok())
+        {
+            Some(mapped) => mapped,
+            None => fs::read(&path).map_err(|error| describe("read", &path, &error))?.into(),
+        };
+        reader.shared_segment(*segment, &bytes, is_last).map_err(|damage| damage.to_string())?;
     }
     reader.finish().map_err(|damage| damage.to_string())
 }

@@ -1,6 +1,6 @@
-//! Log lines about sizes, in etcd's words: tools wait for them.
+//! Log lines about sizes. Those that etcd has are in its words: tools wait for them.
 use crate::{config::Settings, go::human_size};
-use detcd_core::quota;
+use detcd_core::{MemoryBudget, quota};
 use detcd_driver::Node;
 use detcd_runtime_tokio::Tokio;
 
@@ -44,6 +44,35 @@ pub fn log_limits(settings: &Settings) {
         "quota-size" = size,
         "enabled backend quota{default}"
     );
+}
+
+/// The size of a small record in the database, and its memory, in bytes: a key of 32 bytes and a value of 256.
+const USUAL_RECORD: (u64, u64) = (340, 120);
+
+/// Says what the memory limit holds, and warns if the quota promises more.
+pub fn log_memory_limit(settings: &Settings) {
+    let Some(budget) = settings.memory_limit.map(MemoryBudget::of_limit) else { return };
+    let size = |bytes: u64| human_size(i64::try_from(bytes).unwrap_or(i64::MAX));
+    let (stored, held) = USUAL_RECORD;
+    let revisions = budget.index / held;
+    tracing::info!(
+        "memory-limit-bytes" = budget.limit,
+        "memory-limit-size" = size(budget.limit),
+        "revisions-about" = revisions,
+        "enabled memory limit"
+    );
+    let quota = u64::try_from(quota::effective(settings.quota_backend_bytes));
+    if let Some(quota) = quota.ok().filter(|quota| *quota > revisions.saturating_mul(stored)) {
+        tracing::warn!(
+            "memory-limit-size" = size(budget.limit),
+            "quota-size" = size(quota),
+            "least-average-value-bytes" = (quota / revisions.max(1)).saturating_sub(stored - 256),
+            "the quota does not fit the memory limit unless values are large; NOSPACE may come earlier"
+        );
+    }
+    if settings.memory_mlock {
+        tracing::warn!("--memory-mlock locks the values in files too: all data must fit the memory limit");
+    }
 }
 
 /// Checkpoints have no free space, so they never reach the threshold of `--bootstrap-defrag-threshold-megabytes`.

@@ -153,6 +153,7 @@ pub async fn start(
     let net = Net::new(identity, dialer, reactors.first().clone());
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
     let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
+    notices::log_memory_limit(settings);
     let node = detcd_runtime_tokio::start(runtime, config, authentication).await.map_err(located)?;
     drop(working);
     notices::log_limits(settings);

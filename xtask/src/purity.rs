@@ -50,6 +50,7 @@ const RULES: &[Rule] = &[
             "sha1",
             "base64",
             "bcrypt",
+            "triomphe",
         ]),
         never_declares: &[],
         never: &["hyper", "rand", "getrandom", "log", "tracing"],

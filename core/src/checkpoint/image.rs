@@ -9,7 +9,7 @@ use super::{
     contents::{Bucket, Contents, Row, Rows},
     page::{self, BUCKET, ELEMENT, HEADER, Header, INLINE_MAX, IS_BUCKET, Meta, PAGE},
 };
-use crate::store::StoredValue;
+use crate::store::Packer;
 use alloc::{boxed::Box, vec::Vec};
 
 /// The number of meta pages at the beginning.
@@ -25,8 +25,6 @@ pub struct Image {
     root: Vec<(Vec<u8>, Vec<u8>)>,
     pages: u64,
     cursor: Cursor,
-    /// The large values written so far, ascending by revision.
-    large_values: Vec<StoredValue>,
 }
 
 /// The next page to write.
@@ -76,7 +74,6 @@ impl Planning {
             root: Vec::new(),
             pages: METAS,
             cursor: Cursor::Metas,
-            large_values: Vec::new(),
         };
         Planning { image, bucket: 0, place: 0, leaves: Level::new(METAS) }
     }
@@ -117,7 +114,7 @@ impl Planning {
             // bbolt itself would store this bucket inline.
             value.reserve(BUCKET + size);
             value.extend_from_slice(&[0; BUCKET]);
-            image.leaf(Some(bucket), (0, 0), 0, count, &mut value, &mut Vec::new());
+            image.leaf(Some(bucket), (0, 0), 0, count, &mut value, None);
         } else {
             let leaves = core::mem::replace(&mut self.leaves, Level::new(0));
             let tree = image.tree(Some(bucket), leaves);
@@ -161,15 +158,23 @@ impl Image {
     /// Appends the next pages in file order: about as many as fit into `bytes_max`, but at least one. False after
     /// the last page.
     pub fn next(&mut self, bytes_max: usize, into: &mut Vec<u8>) -> bool {
+        self.next_packed(bytes_max, into, None)
+    }
+
+    /// Like [`Image::next`]. The packer learns where the file has the records.
+    pub fn next_packed(
+        &mut self,
+        bytes_max: usize,
+        into: &mut Vec<u8>,
+        mut packer: Option<&mut Packer>,
+    ) -> bool {
         let start = into.len();
         loop {
             match self.cursor {
                 Cursor::End => break,
                 Cursor::Metas => self.metas(into),
                 Cursor::Node { tree, level, node } => {
-                    let mut large_values = core::mem::take(&mut self.large_values);
-                    self.node(tree, level, node, into, &mut large_values);
-                    self.large_values = large_values;
+                    self.node(tree, level, node, into, packer.as_deref_mut())
                 }
             }
             self.cursor = self.behind(self.cursor);
@@ -178,11 +183,6 @@ impl Image {
             }
         }
         into.len() > start
-    }
-
-    /// The places of the large values in the file, once it is written.
-    pub fn into_large_values(self) -> Vec<StoredValue> {
-        self.large_values
     }
 
     fn behind(&self, cursor: Cursor) -> Cursor {
@@ -216,6 +216,7 @@ impl Image {
     /// Builds the branches above the leaves.
     fn tree(&mut self, bucket: Option<Bucket>, mut leaves: Level) -> Tree {
         leaves.close();
+        leaves.nodes.shrink_to_fit();
         self.pages = leaves.next_page;
         let mut levels = Vec::from([leaves.nodes]);
         while let Some(below) = levels.last().filter(|below| below.len() > 1) {
@@ -238,19 +239,12 @@ impl Image {
         }
     }
 
-    fn node(
-        &self,
-        tree: usize,
-        level: usize,
-        node: usize,
-        into: &mut Vec<u8>,
-        large_values: &mut Vec<StoredValue>,
-    ) {
+    fn node(&self, tree: usize, level: usize, node: usize, into: &mut Vec<u8>, packer: Option<&mut Packer>) {
         let tree = &self.trees[tree];
         let Node { page, overflow, first, count, .. } = tree.levels[level][node];
         let start = into.len();
         if level == 0 {
-            self.leaf(tree.bucket, (page, overflow), first, count, into, large_values);
+            self.leaf(tree.bucket, (page, overflow), first, count, into, packer);
         } else {
             Header { id: page, flags: page::BRANCH, count, overflow }.write(into);
             let children = &tree.levels[level - 1][first..first + usize::from(count)];
@@ -280,7 +274,7 @@ impl Image {
         first: usize,
         count: u16,
         into: &mut Vec<u8>,
-        large_values: &mut Vec<StoredValue>,
+        mut packer: Option<&mut Packer>,
     ) {
         let start = into.len();
         Header { id, flags: page::LEAF, count, overflow }.write(into);
@@ -298,11 +292,8 @@ impl Image {
                 place.copy_from_slice(&number.to_le_bytes());
             }
             element += ELEMENT;
-            if let Row::Change(record) = row
-                && record.has_large_value()
-            {
-                let value_end = id * PAGE as u64 + (into.len() - start - record.stored_behind_value()) as u64;
-                large_values.push(StoredValue::ending_at(value_end, record));
+            if let (Row::Change(record), Some(packer)) = (row, &mut packer) {
+                packer.add(record, &into[value..], id * PAGE as u64 + (value - start) as u64);
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::{
     json::{self, Value},
     lease,
     state::member_json,
-    store::{Restoring, parse_revision},
+    store::{MappedFile, Restoring, parse_revision},
     version::Version,
 };
 use alloc::{
@@ -15,7 +15,6 @@ use alloc::{
     sync::Arc,
     vec::Vec,
 };
-use bytes::Bytes;
 use detcd_proto::{Message, authpb, etcdserverpb::AlarmMember, leasepb, raftpb::ConfState};
 
 /// The longest lease that etcd grants, in seconds.
@@ -81,9 +80,9 @@ impl Loading {
         }
     }
 
-    /// Makes large values slices of this file, mapped into memory.
-    pub fn map(&mut self, image: Bytes) {
-        self.keyspace.map(image);
+    /// Leaves values in this file: `all`, or the large ones.
+    pub fn map(&mut self, image: MappedFile, all: bool) {
+        self.keyspace.map(image, all);
     }
 
     pub fn has_unknown_data(&self) -> bool {

@@ -7,9 +7,8 @@ use super::{
     Loaded, Loading,
     page::{BUCKET, Element, Elements, HEADER, Header, META, Meta, u64_at},
 };
-use crate::{Limits, SeededBugs};
+use crate::{Limits, SeededBugs, store::MappedFile};
 use alloc::{collections::VecDeque, vec, vec::Vec};
-use bytes::Bytes;
 use core::fmt;
 
 /// The page sizes that bbolt may use, as powers of two.
@@ -102,9 +101,9 @@ impl Loader {
         Walk::through(file_len, Loading::new(bugs))
     }
 
-    /// Makes large values slices of `image`, the same file mapped into memory, instead of copies.
-    pub fn with_image(mut self, image: Bytes) -> Loader {
-        self.sink.map(image);
+    /// Leaves values in `image`, the same file mapped into memory, instead of copying them: `all`, or the large ones.
+    pub fn with_image(mut self, image: MappedFile, all: bool) -> Loader {
+        self.sink.map(image, all);
         self
     }
 

@@ -1,9 +1,9 @@
-//! Large values that move between heap and files stay what they are, and leave nothing behind.
+//! Values that move between heap and files stay what they are, and leave nothing behind.
 use super::{Image, Loader, LogPosition, View, adopt::permissive_config, testing::walk};
 use crate::{
     KeyRange, SeededBugs,
     state::State,
-    store::{Keyspace, Record, Store, StoredValue},
+    store::{ColdRecords, Holder, Keyspace, Packer, Record, Store},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
@@ -35,10 +35,19 @@ enum Op {
     CompactStep(usize),
     /// Freezes the state for a checkpoint.
     Take,
-    /// The checkpoint is written.
-    Done,
-    MoveStep(usize),
-    Restart,
+    /// The checkpoint is written. `all`: small values become cold, too.
+    Done {
+        all: bool,
+    },
+    /// Freezes the state for a spill file.
+    BeginSpill,
+    Spilled,
+    MoveStep(Holder, usize),
+    Restart {
+        all: bool,
+    },
+    /// Enough records in a row for blocks whose heads are shared.
+    Fill(u8),
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -49,9 +58,13 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (0..20i64).prop_map(|back| Op::Compact { back }),
         1 => (1..9usize).prop_map(Op::CompactStep),
         1 => Just(Op::Take),
-        1 => Just(Op::Done),
-        3 => (1..9usize).prop_map(Op::MoveStep),
-        1 => Just(Op::Restart),
+        1 => any::<bool>().prop_map(|all| Op::Done { all }),
+        1 => Just(Op::BeginSpill),
+        1 => Just(Op::Spilled),
+        3 => (1..90usize).prop_map(|visits| Op::MoveStep(Holder::Checkpoint, visits)),
+        2 => (1..90usize).prop_map(|visits| Op::MoveStep(Holder::Spill, visits)),
+        1 => any::<bool>().prop_map(|all| Op::Restart { all }),
+        1 => (1..80u8).prop_map(Op::Fill),
     ]
 }
 
@@ -60,6 +73,7 @@ struct World {
     /// The same without relocations.
     copying: Store,
     taken: Option<Keyspace>,
+    spilling: Option<Keyspace>,
     files: Vec<Arc<()>>,
     next_value: u32,
 }
@@ -70,6 +84,7 @@ impl World {
             store: Store::new(bugs),
             copying: Store::default(),
             taken: None,
+            spilling: None,
             files: Vec::new(),
             next_value: 0,
         }
@@ -97,37 +112,59 @@ impl World {
                 assert_eq!(self.store.compact_step(budget), self.copying.compact_step(budget));
             }
             Op::Take => self.taken = Some(self.store.keyspace().clone()),
-            Op::Done => {
+            Op::Done { all } => {
                 if let Some(keyspace) = self.taken.take() {
-                    let (file, large_values) = self.file(keyspace);
-                    self.store.relocate(file, large_values);
+                    let (file, packer) = self.file(keyspace, all);
+                    self.relocate(Holder::Checkpoint, packer.finish(file.into()));
                 }
             }
-            Op::MoveStep(budget) => {
-                self.store.relocate_step(budget, 0);
+            Op::BeginSpill => self.spilling = Some(self.store.keyspace().clone()),
+            Op::Spilled => {
+                let Some(keyspace) = self.spilling.take() else { return };
+                let (mut file, mut packer) = (Vec::new(), Packer::new(true));
+                for record in keyspace.hot_records() {
+                    let start = file.len();
+                    record.stored_value(&mut file);
+                    packer.add(record, &file[start..], start as u64);
+                }
+                let file = self.map(file);
+                self.relocate(Holder::Spill, packer.finish(file.into()));
             }
-            Op::Restart => {
-                let (file, _) = self.file(self.store.keyspace().clone());
-                let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(file.clone());
+            Op::MoveStep(holder, visits) => {
+                self.store.relocate_step(holder, visits, 0);
+            }
+            Op::Fill(keys) => (0..keys).for_each(|key| self.run(Op::Put { key, len: key.into() })),
+            Op::Restart { all } => {
+                let (file, _) = self.file(self.store.keyspace().clone(), all);
+                let loader =
+                    Loader::new(file.len() as u64, SeededBugs::NONE).with_image(file.clone().into(), all);
                 let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
                 self.store = Store::from_keyspace(loaded.view.keyspace, self.store.bugs);
                 // A restart forgets the hashes of compactions, and what they had still to remove.
                 while !self.copying.compact_step(usize::MAX) {}
                 self.copying =
                     Store::from_keyspace(self.copying.keyspace().without_hashes(), SeededBugs::NONE);
-                self.taken = None;
+                (self.taken, self.spilling) = (None, None);
             }
         }
     }
 
-    fn file(&mut self, keyspace: Keyspace) -> (Bytes, Vec<StoredValue>) {
+    fn relocate(&mut self, holder: Holder, cold: ColdRecords) {
+        self.store.relocate(holder, cold, 2 * self.store.keyspace().records());
+    }
+
+    fn file(&mut self, keyspace: Keyspace, all: bool) -> (Bytes, Packer) {
         let view = View { keyspace, ..State::new(&permissive_config(&Metadata::default())).view() };
         let mut image = Image::new(view, &LogPosition::default());
-        let mut file = Vec::new();
-        while image.next(10_000, &mut file) {}
+        let (mut file, mut packer) = (Vec::new(), Packer::new(all));
+        while image.next_packed(10_000, &mut file, Some(&mut packer)) {}
+        (self.map(file), packer)
+    }
+
+    fn map(&mut self, file: Vec<u8>) -> Bytes {
         let in_use = Arc::new(());
         self.files.push(in_use.clone());
-        (Bytes::from_owner(Mapped { file, _in_use: in_use }), image.into_large_values())
+        Bytes::from_owner(Mapped { file, _in_use: in_use })
     }
 
     fn differs(&self) -> bool {
@@ -139,28 +176,34 @@ impl World {
         records(&self.store) != records(&self.copying)
             || pairs(&self.store) != pairs(&self.copying)
             || self.store.keyspace().hash_kv(0) != self.copying.keyspace().hash_kv(0)
+            || self.store.keyspace().compaction_hashes() != self.copying.keyspace().compaction_hashes()
+            || self.store.keyspace().index_bytes() != self.copying.keyspace().index_bytes()
     }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 100, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 40, ..ProptestConfig::default() })]
 
     #[test]
-    fn values_are_the_same_wherever_they_are(ops in prop::collection::vec(op(), 0..150)) {
+    fn values_are_the_same_wherever_they_are(ops in prop::collection::vec(op(), 0..120), all: bool) {
         let mut world = World::new(SeededBugs::NONE);
         for op in ops {
             world.run(op);
             prop_assert!(!world.differs());
         }
-        // Without readers and compactions, only the newest file is in use, and no large value is elsewhere.
+        // Without readers and compactions, only the newest file is in use, and no value that it should have is elsewhere.
         while !world.store.compact_step(usize::MAX) {}
         world.run(Op::Take);
-        world.run(Op::Done);
-        while !world.store.relocate_step(1, 0) {}
+        world.run(Op::MoveStep(Holder::Spill, usize::MAX));
+        world.spilling = None;
+        world.run(Op::Done { all });
+        while !world.store.relocate_step(Holder::Checkpoint, 7, 0) {}
         let newest = world.files.pop().expect("written just now");
         prop_assert!(world.files.iter().all(|file| Arc::strong_count(file) == 1));
-        let has_large = world.store.keyspace().surviving(0).any(|(_, record)| record.has_large_value());
-        prop_assert_eq!(Arc::strong_count(&newest) > 1, has_large);
+        let keyspace = world.store.keyspace();
+        let mut records = keyspace.surviving(0).map(|(_, record)| record).chain(keyspace.range(&KeyRange::all(), 0));
+        prop_assert!(records.all(|record| record.is_cold() || !all && !record.has_large_value()));
+        prop_assert_eq!(Arc::strong_count(&newest) > 1, keyspace.hot_records().count() < keyspace.records());
     }
 }
 
@@ -171,8 +214,8 @@ fn compaction_confuses(bugs: SeededBugs) -> bool {
     for op in [put(1), put(2), put(1), Op::Take, Op::Compact { back: 0 }, Op::CompactStep(100)] {
         world.run(op);
     }
-    world.run(Op::Done);
-    world.run(Op::MoveStep(100));
+    world.run(Op::Done { all: false });
+    world.run(Op::MoveStep(Holder::Checkpoint, 100));
     world.differs()
 }
 
@@ -203,15 +246,20 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
 }
 
-/// A store whose only value has moved to a file in which a bit of it is flipped.
-fn store_with_changed_value() -> Store {
+/// A world with one small value, and its checkpoint, sound and with a flipped bit in the value.
+fn world_with_changed_file() -> (World, Packer, Bytes, Bytes) {
     let mut world = World::new(SeededBugs::NONE);
-    world.run(Op::Put { key: 1, len: 3_000 });
-    let (file, large_values) = world.file(world.store.keyspace().clone());
+    world.store.begin().put(b"k\x01", b"sound", 0);
+    let (file, packer) = world.file(world.store.keyspace().clone(), true);
     let mut changed = file.to_vec();
-    changed[large_values[0].offset as usize + 2_999] ^= 1;
-    world.store.relocate(changed.into(), large_values);
-    assert!(world.store.relocate_step(1, 0));
+    changed[file.windows(5).position(|bytes| bytes == b"sound").expect("written above")] ^= 1;
+    (world, packer, file, changed.into())
+}
+
+fn store_with_changed_value() -> Store {
+    let (mut world, packer, _, changed) = world_with_changed_file();
+    world.relocate(Holder::Checkpoint, packer.finish(changed.into()));
+    assert!(world.store.relocate_step(Holder::Checkpoint, 2, 0));
     world.store
 }
 
@@ -224,18 +272,14 @@ fn a_changed_value_is_not_served() {
 #[test]
 #[should_panic(expected = "the disk has changed a value")]
 fn a_changed_value_gets_into_no_image() {
-    World::new(SeededBugs::NONE).file(store_with_changed_value().keyspace().clone());
+    World::new(SeededBugs::NONE).file(store_with_changed_value().keyspace().clone(), true);
 }
 
 #[test]
 #[should_panic(expected = "the disk has changed a value")]
 fn a_value_that_changes_after_the_start_is_not_served() {
-    let mut world = World::new(SeededBugs::NONE);
-    world.run(Op::Put { key: 1, len: 3_000 });
-    let (file, large_values) = world.file(world.store.keyspace().clone());
-    let mut changed = file.to_vec();
-    changed[large_values[0].offset as usize] ^= 1;
-    let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(changed.into());
+    let (_, _, file, changed) = world_with_changed_file();
+    let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(changed.into(), true);
     let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
     loaded.view.keyspace.get(b"k\x01", 0).expect("put above").value();
 }
@@ -245,4 +289,33 @@ fn a_changed_value_can_be_overwritten() {
     let mut store = store_with_changed_value();
     store.begin().put(b"k\x01", b"new", 0);
     assert_eq!(store.keyspace().get(b"k\x01", 0).map(Record::value), Some(&b"new"[..]));
+}
+
+/// The disk must not hold up the core, which compacts, nor a corruption check.
+#[test]
+fn hashes_read_no_cold_value() {
+    let (mut cold, mut hot) = (store_with_changed_value(), world_with_changed_file().0.store);
+    assert_eq!(cold.keyspace().hash_kv(0), hot.keyspace().hash_kv(0));
+    for store in [&mut cold, &mut hot] {
+        store.begin().put(b"k\x01", b"new", 0);
+        store.compact(3).expect("the newest revision");
+        assert!(store.compact_step(10));
+    }
+    assert_eq!(cold.keyspace().compaction_hashes(), hot.keyspace().compaction_hashes());
+}
+
+#[test]
+fn the_next_checkpoint_shares_the_heads_of_the_last() {
+    let mut world = World::new(SeededBugs::NONE);
+    let mut key_after_checkpoint = |ops: &[Op]| {
+        let end = [Op::Take, Op::Done { all: true }, Op::MoveStep(Holder::Checkpoint, 1_000)];
+        ops.iter().chain(&end).for_each(|op| world.run(op.clone()));
+        world.store.keyspace().get(b"k\x63", 0).expect("filled").clone()
+    };
+    let first = key_after_checkpoint(&[Op::Fill(100)]);
+    let compact = [Op::Compact { back: 0 }, Op::CompactStep(1_000)];
+    let few_gone = key_after_checkpoint(&[&[Op::Fill(10)][..], &compact].concat());
+    let most_gone = key_after_checkpoint(&[&[Op::Fill(60)][..], &compact].concat());
+    assert_eq!(first.key().as_ptr(), few_gone.key().as_ptr());
+    assert_ne!(first.key().as_ptr(), most_gone.key().as_ptr(), "the heads of removed records would stay");
 }

@@ -47,7 +47,7 @@ pub(super) fn execute(write: &mut Write<'_>, leases: &mut lease::Table, request:
     if keeps(request) {
         let kept = write.keyspace().get(key, 0).expect("checked before");
         if request.ignore_value {
-            kept_value = kept.shared_value();
+            kept_value = kept.kept_value();
             value = &kept_value;
         }
         if request.ignore_lease {

@@ -61,6 +61,7 @@ impl ClientError {
         ClusterVersionUnavailable,
         DowngradeInProcess,
         NoInflightDowngrade,
+        NoMemory,
         // These have a code that leaves the outcome open, but a member answers with them only before it proposes.
         MemberNotEnoughStarted,
         NoPasswordUser,

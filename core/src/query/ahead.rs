@@ -27,10 +27,14 @@ impl<'a, I: Iterator<Item = &'a Record>> Iterator for Ahead<'a, I> {
         if self.used == BATCH {
             self.batch.fill_with(|| self.records.next());
             for record in self.batch.iter().flatten() {
-                black_box(record.key().first());
+                black_box(record.key().first().copied());
+            }
+            // The head of a cold record says where its value is.
+            for record in self.batch.iter().flatten().filter(|_| self.with_values) {
+                let value = record.unverified_value();
                 // A longer value is shared and not read, and touching it could wait for the disk.
-                if self.with_values && record.unverified_value().len() < SHARED_BYTES {
-                    black_box(record.unverified_value().last());
+                if value.len() < SHARED_BYTES {
+                    black_box((value.first().copied(), value.last().copied()));
                 }
             }
             self.used = 0;

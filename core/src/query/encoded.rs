@@ -4,7 +4,7 @@ use crate::{
     ClientError, View,
     store::{EncodedKv, Record, field_len},
 };
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::{
     Message as _,
@@ -25,6 +25,10 @@ pub trait RangeAnswer: Default + Send {
     /// Adds the next piece of a [`divisible`](super::divisible) range.
     fn add_piece(&mut self, pieces: &mut Pieces);
     fn set_header(&mut self, header: Option<ResponseHeader>);
+    /// This answer, if it can leave pieces to be read while it is sent.
+    fn as_encoded(&mut self) -> Option<&mut EncodedRange> {
+        None
+    }
 }
 
 impl RangeAnswer for RangeResponse {
@@ -51,6 +55,35 @@ pub struct EncodedRange {
     /// Full chunks, and shared values.
     chunks: Vec<Bytes>,
     open: Vec<u8>,
+    /// The pieces that are read when their turn comes to be sent, and the length of their encoding.
+    rest: Option<Box<(Pieces, usize)>>,
+}
+
+/// The encoding of a range behind its header.
+#[derive(Debug)]
+pub struct Chunks {
+    ready: vec::IntoIter<Bytes>,
+    range: EncodedRange,
+}
+
+impl Iterator for Chunks {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(chunk) = self.ready.next() {
+                return Some(chunk);
+            }
+            let Some(mut rest) = self.range.rest.take() else {
+                return Some(core::mem::take(&mut self.range.open))
+                    .filter(|open| !open.is_empty())
+                    .map(Bytes::from);
+            };
+            rest.0.encode_next(&mut self.range);
+            self.range.rest = (!rest.0.is_done()).then_some(rest);
+            self.ready = core::mem::take(&mut self.range.chunks).into_iter();
+        }
+    }
 }
 
 impl EncodedRange {
@@ -63,7 +96,7 @@ impl EncodedRange {
                 open.extend_from_slice(value);
             } else {
                 chunks.push(core::mem::take(open).into());
-                chunks.push(record.shared_verified_value());
+                chunks.push(record.share(value));
             }
         });
         // A long key can fill several chunks.
@@ -83,18 +116,26 @@ impl EncodedRange {
         end.encode(&mut self.open).expect("a vector grows");
     }
 
-    /// The encoding behind the header.
-    pub fn into_chunks(self) -> Vec<Bytes> {
-        let mut chunks = self.chunks;
-        if !self.open.is_empty() {
-            chunks.push(self.open.into());
-        }
-        chunks
+    /// Ends the answer with these pieces, whose encoding has this length. They are read when they are sent.
+    pub fn end_with(&mut self, pieces: Pieces, len: usize) {
+        self.rest = Some(Box::new((pieces, len)));
+    }
+
+    /// The length of the encoding behind the header.
+    pub fn encoded_len(&self) -> usize {
+        let rest = self.rest.as_ref().map_or(0, |rest| rest.1);
+        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len() + rest
+    }
+
+    pub fn into_chunks(mut self) -> Chunks {
+        Chunks { ready: core::mem::take(&mut self.chunks).into_iter(), range: self }
     }
 
     pub fn into_message(mut self) -> RangeResponse {
         let header = self.header.take();
-        let whole: Vec<u8> = self.into_chunks().concat();
+        let len = self.encoded_len();
+        let whole = self.into_chunks().collect::<Vec<Bytes>>().concat();
+        assert_eq!(whole.len(), len, "the length is sent before the pairs");
         let response = RangeResponse::decode(Bytes::from(whole)).expect("it was encoded here");
         RangeResponse { header, ..response }
     }
@@ -107,8 +148,7 @@ impl RangeAnswer for EncodedRange {
         let mut answer = EncodedRange::default();
         if let Some(first) = found.records.first() {
             // Most pairs of a range have similar lengths.
-            let value = if request.keys_only { 0 } else { field_len(first.unverified_value().len()) };
-            let expected = (EncodedKv::new(first, true).field_len() + value) * (found.records.len() + 1);
+            let expected = field_len(first.encoded_len(request.keys_only)) * (found.records.len() + 1);
             answer.open.reserve(expected.min(CHUNK_BYTES + SPARE_BYTES));
         }
         for record in ahead(found.records.into_iter(), !request.keys_only) {
@@ -123,6 +163,10 @@ impl RangeAnswer for EncodedRange {
             self.open.reserve(CHUNK_BYTES + SPARE_BYTES);
         }
         pieces.encode_next(self);
+    }
+
+    fn as_encoded(&mut self) -> Option<&mut EncodedRange> {
+        Some(self)
     }
 
     fn set_header(&mut self, header: Option<ResponseHeader>) {

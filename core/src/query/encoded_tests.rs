@@ -72,7 +72,7 @@ proptest! {
             let message = query::range(&view, &request).expect("readable");
             let expected = RangeResponse { header: None, ..message.clone() }.encode_to_vec();
             let encoded = EncodedRange::read(&view, &request).expect("readable");
-            prop_assert!(encoded.into_chunks().concat() == expected, "{request:?}");
+            prop_assert!(encoded.into_chunks().flatten().collect::<Vec<u8>>() == expected, "{request:?}");
             if query::divisible(&request).is_err() {
                 continue;
             }
@@ -81,12 +81,21 @@ proptest! {
             while !pieces.is_done() {
                 sliced.add_piece(&mut pieces);
             }
-            prop_assert!(sliced.into_chunks().concat() == expected, "{request:?} in slices");
+            prop_assert!(sliced.into_chunks().flatten().collect::<Vec<u8>>() == expected, "{request:?} in slices");
             let mut pieces = Pieces::new(&view, request.clone(), 7, 20_000).expect("readable");
             while !pieces.is_done() {
                 joined.add_piece(&mut pieces);
             }
-            prop_assert_eq!(joined, message);
+            prop_assert_eq!(joined, message.clone());
+            if !request.count_only {
+                let pieces = Pieces::new(&view, request.clone(), 7, 20_000).expect("readable");
+                let (mut measured, mut len, mut streamed) = (pieces.clone(), 0, EncodedRange::default());
+                while !measured.is_done() {
+                    len += measured.measure_next();
+                }
+                streamed.end_with(pieces, len);
+                prop_assert_eq!(streamed.into_message(), RangeResponse { header: None, ..message });
+            }
         }
     }
 }
@@ -95,7 +104,7 @@ proptest! {
 fn chunks_are_full_frames_and_large_values_are_not_copied() {
     let view = view();
     let request = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
-    let chunks = EncodedRange::read(&view, &request).expect("readable").into_chunks();
+    let chunks = EncodedRange::read(&view, &request).expect("readable").into_chunks().collect::<Vec<Bytes>>();
     let shared =
         |chunk: &&Bytes| view.keyspace.get(b"k07", 0).is_some_and(|record| record.value() == &chunk[..]);
     assert!(chunks.iter().any(|chunk| shared(&chunk)));

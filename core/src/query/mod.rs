@@ -5,6 +5,7 @@
 //! view that is new enough. Responses have only the revision in their header.
 mod ahead;
 mod compare;
+pub mod cost;
 mod encoded;
 mod hash;
 mod pieces;
@@ -17,7 +18,7 @@ mod txn;
 pub(crate) use plan::{Plan, Step, readable_in_txn};
 pub(crate) use range::range_in;
 
-pub use encoded::{EncodedRange, RangeAnswer};
+pub use encoded::{Chunks, EncodedRange, RangeAnswer};
 pub use hash::Hashing;
 pub use pieces::{Pieces, divisible, streamable};
 pub use range::range;

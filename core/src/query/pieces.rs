@@ -5,7 +5,7 @@
 use super::{ahead::ahead, encoded::EncodedRange, header, range};
 use crate::{
     ClientError, KeyRange, View,
-    store::{Keyspace, Record},
+    store::{Keyspace, Record, field_len},
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use detcd_proto::{
 };
 
 /// The remaining pieces of one range.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Pieces {
     keyspace: Keyspace,
     request: RangeRequest,
@@ -105,7 +105,7 @@ impl Pieces {
         }
         let mut kvs = Vec::new();
         let pair = if self.request.keys_only { Record::to_kv_without_value } else { Record::to_kv };
-        let end = self.visit(rest, |record| {
+        let end = self.visit(rest, true, |record| {
             let kv = pair(record);
             let len = kv.encoded_len();
             kvs.push(kv);
@@ -127,17 +127,36 @@ impl Pieces {
             return into.end(more, count);
         }
         let keys_only = self.request.keys_only;
-        if let Some(Summary { more, count }) = self.visit(rest, |record| into.pair(record, keys_only)) {
+        if let Some(Summary { more, count }) = self.visit(rest, true, |record| into.pair(record, keys_only)) {
             into.end(more, count);
         }
     }
 
-    /// Passes the next pairs to `take`, which returns their lengths.
-    fn visit(&mut self, rest: KeyRange, mut take: impl FnMut(&Record) -> usize) -> Option<Summary> {
+    /// Skips the next piece of a [`divisible`] range that is not only counted, and returns the length of its encoding.
+    pub fn measure_next(&mut self) -> usize {
+        let Some(rest) = self.rest.take() else { return 0 };
+        let (keys_only, mut len) = (self.request.keys_only, 0);
+        let end = self.visit(rest, false, |record| {
+            let pair = field_len(record.encoded_len(keys_only));
+            len += pair;
+            pair
+        });
+        let end =
+            end.map(|Summary { more, count }| RangeResponse { more, count, ..RangeResponse::default() });
+        len + end.map_or(0, |end| end.encoded_len())
+    }
+
+    /// Passes the next pairs to `take`, which returns their lengths. `reads`: it reads their values.
+    fn visit(
+        &mut self,
+        rest: KeyRange,
+        reads: bool,
+        mut take: impl FnMut(&Record) -> usize,
+    ) -> Option<Summary> {
         let most = self.pairs_max.min(self.wanted);
         let (mut taken, mut bytes) = (0, 0);
         let records = self.keyspace.range(&rest, self.request.revision);
-        let mut records = ahead(records, !self.request.keys_only);
+        let mut records = ahead(records, reads && !self.request.keys_only);
         let mut next = records.next();
         while taken < most
             && bytes < self.bytes

@@ -77,7 +77,7 @@ pub(super) fn has_filters(request: &RangeRequest) -> bool {
         || request.min_create_revision != 0
 }
 
-fn passes(request: &RangeRequest, record: &Record) -> bool {
+pub(super) fn passes(request: &RangeRequest, record: &Record) -> bool {
     let at_most = |bound: i64, revision: i64| bound == 0 || revision <= bound;
     let at_least = |bound: i64, revision: i64| bound == 0 || revision >= bound;
     at_most(request.max_mod_revision, record.mod_revision())

@@ -37,6 +37,12 @@ impl Raft {
         self.trace(|| Point::BecameFollower);
     }
 
+    /// When the leader has been silent for an election timeout, if no election timer notices that.
+    pub fn leader_doubt_due(&self) -> Option<Moment> {
+        let is_untimed = self.leader.is_some() && !self.is_leader() && !self.may_campaign();
+        is_untimed.then(|| self.heard + self.settings.election_timeout)
+    }
+
     /// Forgets the leader until it is heard again, if no election timer would do so.
     pub fn doubt_leader(&mut self) {
         if !self.is_leader() && !self.may_campaign() {

@@ -4,6 +4,8 @@ use detcd_proto::raftpb::{Entry, EntryType};
 
 /// Size of an entry in a message beyond its payload, in bytes; an upper bound of its encoding.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
+/// Room for this many entries is not worth giving back.
+const USUAL_ENTRIES: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub struct Log {
@@ -57,6 +59,10 @@ impl Log {
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.slots.iter().map(|slot| &slot.entry)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.slots.iter_mut().map(|slot| &mut slot.entry)
     }
 
     /// The entries from `index` on count as changed.
@@ -136,6 +142,10 @@ impl Log {
         };
         let (term, cost) = (slot.entry.term, slot.cost_upto);
         self.slots.drain(..(upto - self.base_index) as usize);
+        // A start, or a member that was down, leaves room for many more entries than are usual.
+        if self.slots.capacity() > 4 * self.slots.len().max(USUAL_ENTRIES) {
+            self.slots.shrink_to(2 * self.slots.len());
+        }
         (self.base_index, self.base_term, self.base_cost) = (upto, term, cost);
         while self.conf_changes.front().is_some_and(|index| *index <= upto) {
             self.conf_changes.pop_front();

@@ -16,6 +16,7 @@
 //! | linearizable reads | `read_index` |
 //! | leadership transfer | `transfer` |
 //! | snapshots for members that lag | `snapshot` |
+//! | dropping entries from memory | `forget` |
 //! | messages that wait for the disk | `durability` |
 //! | a disk that lost synced entries | `lost_tail` |
 //! | the steps for a checker | `trace` |
@@ -27,6 +28,7 @@ mod candidate;
 mod conf_change;
 mod durability;
 mod follower;
+mod forget;
 mod leader;
 mod log;
 mod lost_tail;
@@ -415,37 +417,9 @@ impl Raft {
         Some(write)
     }
 
-    /// Drops the entries up to `upto`, as far as they are applied and durable, from memory: a checkpoint contains
-    /// them. Entries behind a snapshot under way stay. Returns the first index that is left.
-    pub fn forget(&mut self, upto: u64) -> u64 {
-        let upto = upto.min(self.snapshot_pending().unwrap_or(u64::MAX));
-        self.log.forget_upto(upto.min(self.applying).min(self.durability.durable()));
-        self.first_index()
-    }
-
     /// The size of the entries for the next write.
     pub fn unwritten_bytes(&self) -> u64 {
         self.log.cost_between(self.durability.written(), self.log.last_index())
-    }
-
-    /// Drops applied entries that no member is known to lack from memory, as long as the others cost at least `bytes`. A
-    /// follower knows less than a leader, and keeps `entries`, too: it may lead members that lag.
-    pub fn forget_replicated(&mut self, bytes: u64, entries: u64) {
-        let surplus = self.log.last_surplus(bytes);
-        if surplus <= self.log.base_index() {
-            return;
-        }
-        let upto = match &self.role {
-            Role::Leader(leader) => {
-                leader.progress.values().map(|progress| progress.matched).fold(surplus, u64::min)
-            }
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
-                surplus.min(self.log.last_index().saturating_sub(entries))
-            }
-        };
-        if upto > self.log.base_index() {
-            self.forget(upto);
-        }
     }
 
     /// The first entry that this member can send.

@@ -1,5 +1,5 @@
 //! Applying committed entries: the state changes, and clients of this member get their replies.
-use super::{Replica, proposals::Waiter, reads::Reader};
+use super::{Replica, boot::own_data, proposals::Waiter, reads::Reader};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
     state::{AlarmChange, Applied, Event},
@@ -24,7 +24,10 @@ impl Replica {
             if entries.is_empty() {
                 return;
             }
-            for entry in entries {
+            for mut entry in entries {
+                if self.is_replaying && self.config.memory.is_some() {
+                    own_data(&mut entry);
+                }
                 left = left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));
                 self.apply(now, &entry, effects);
                 if self.is_halted {
@@ -162,17 +165,17 @@ impl Replica {
         }
     }
 
-    /// Raises a NOSPACE alarm for this member: an entry that it applied exceeded the quota.
-    fn raise_no_space(&mut self, now: Moment) {
+    /// Raises a NOSPACE alarm for this member, unless it has one. Returns whether it has proposed that.
+    pub(super) fn raise_no_space(&mut self, now: Moment) -> bool {
         let alarm = AlarmMember { member_id: self.config.me.id.0, alarm: AlarmType::Nospace.into() };
         if self.state.alarms.has(&alarm) || self.is_replaying {
-            return;
+            return false;
         }
         let AlarmMember { member_id, alarm } = alarm;
         let alarm = Some(AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm });
         let request = Box::new(InternalRaftRequest { alarm, ..Default::default() });
         // If the proposal fails, the next request that exceeds the quota tries again.
-        self.propose(now, Waiter::Alarm, request).ok();
+        self.propose(now, Waiter::Alarm, request).is_ok()
     }
 
     /// Fills in the fields of the header that differ between members.

@@ -7,6 +7,7 @@ use super::{
     ids::Ids,
     install::Install,
     members::Reconfig,
+    memory::Memory,
     persist::{Persist, Purpose},
     proposals::Proposals,
     publish::Publish,
@@ -19,6 +20,7 @@ use crate::{
     checkpoint::LogPosition,
     raft::{Raft, Setup},
     state::{State, founding_entries},
+    store::{ColdRecords, Holder, Keyspace},
     view::Restored,
     wal,
 };
@@ -97,9 +99,9 @@ impl Origin {
         state.members.remember_limits(log.learner_limits);
         let (base, mut entries) =
             behind((log_position.index, log_position.term), led_from, config, log.entries);
-        // The entries' data may be slices of whole segments, which must not stay in memory for a few entries.
-        for data in entries.iter_mut().filter_map(|entry| entry.data.as_mut()) {
-            *data = Bytes::copy_from_slice(data);
+        // Under a memory limit, each entry is copied when it is applied, and most are dropped then.
+        if config.memory.is_none() {
+            entries.iter_mut().for_each(own_data);
         }
         let behind = entries.iter().filter(|entry| entry.index > log_position.index);
         let read_back = behind.map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64)).sum();
@@ -130,6 +132,21 @@ impl Replica {
     /// Starts from a checkpoint and the log, or as part of a new cluster if `recovered` is none. Applies every entry that the
     /// log is known to have committed.
     pub fn boot(
+        config: Config,
+        recovered: Option<Recovered>,
+        seed: u64,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> Replica {
+        let mut replica = Replica::begin_boot(config, recovered, seed, now, effects);
+        while replica.replay(now, effects).is_some() {
+            replica.replayed_spill(now, None);
+        }
+        replica
+    }
+
+    /// Like [`Replica::boot`], for a caller that can write spill files. Call [`Replica::replay`] next.
+    pub fn begin_boot(
         config: Config,
         recovered: Option<Recovered>,
         seed: u64,
@@ -179,6 +196,7 @@ impl Replica {
             checkpoints: origin.checkpoints,
             install: Install::default(),
             space: Space::new(now),
+            memory: Memory::default(),
             compactor: Compactor::new(None, now, 0),
             is_founding: origin.is_founding,
             proposals: Proposals::default(),
@@ -221,18 +239,43 @@ impl Replica {
                 replica.expelled(None);
             }
         }
-        replica.replay(now, effects);
         replica
     }
 
     /// Applies the committed entries of the log, without the announcements that were made before this start.
-    fn replay(&mut self, now: Moment, effects: &mut Effects) {
+    ///
+    /// Pauses and returns the keyspace when its hot records need a spill file. Call [`Replica::replayed_spill`] then, and
+    /// this again.
+    pub fn replay(&mut self, now: Moment, effects: &mut Effects) -> Option<Keyspace> {
         self.state.members.overlooks_promotions = true;
         while self.is_behind {
             self.apply_committed(now, effects);
+            self.count_hot();
             // There are no watchers yet.
             self.changes.clear();
+            if let Some(budget) = self.config.memory {
+                // The records that the last process had removed may not fit beside the others.
+                while !self.state.store.compact_step(self.config.compaction_batch) {}
+                self.raft.forget_for_silent(budget.log);
+                if self.is_over_hot_budget() && self.is_spill_idle() {
+                    return Some(self.begin_spill());
+                }
+            }
         }
+        if self.config.memory.is_some() {
+            self.raft.edit_entries(own_data);
+        }
+        self.end_replay(now);
+        None
+    }
+
+    /// Takes the spill file that [`Replica::replay`] asked for; `None` if writing it failed.
+    pub fn replayed_spill(&mut self, now: Moment, cold: Option<ColdRecords>) {
+        self.spilled(now, cold);
+        self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);
+    }
+
+    fn end_replay(&mut self, now: Moment) {
         self.is_replaying = false;
         self.state.members.overlooks_promotions = false;
         let revision = self.state.store.keyspace().revision();
@@ -253,6 +296,11 @@ impl Replica {
             self.state.store.forget_compactions();
         }
     }
+}
+
+/// Copies the data of a recovered entry. They may be a slice of a whole segment, which must not stay for a few entries.
+pub(super) fn own_data(entry: &mut raftpb::Entry) {
+    entry.data = entry.data.as_deref().map(Bytes::copy_from_slice);
 }
 
 /// The index from which on the entries of the log lead to the state; 0 if they make all of it.

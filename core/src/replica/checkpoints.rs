@@ -142,7 +142,8 @@ impl Replica {
         let bytes = self.checkpoints.bytes;
         let is_small = bytes < self.config.limits.checkpoint_small_bytes as u64;
         let is_due = self.applied - newest > self.config.snapshot_count
-            && (is_small || log_bytes >= bytes / LOG_SHARE);
+            && (is_small || log_bytes >= bytes / LOG_SHARE || self.needs_checkpoint(self.applied - newest))
+            && !self.is_leaving_old_checkpoint();
         // While a leader's snapshot is installed, Raft's membership is ahead of the state.
         let is_lost = self.checkpoints.is_newest_lost;
         let may = (self.applied > newest || is_lost) && !self.install.is_restoring();
@@ -174,6 +175,7 @@ impl Replica {
             log_position: Box::new(log_position.clone()),
         });
         self.checkpoints.storage.taken();
+        self.memory.checkpoint_taken();
         self.checkpoints.phase = Phase::Writing { log_position, taken_at: written };
     }
 

@@ -114,6 +114,7 @@ impl Replica {
         self.changes.clear();
         (self.is_dirty, self.has_jumped) = (true, true);
         self.checkpoints.restored(index, bytes, self.persist.written());
+        self.memory.restored();
         self.checkpoints.storage = StorageVersion::restored(&self.state);
         effects.push(self.peers());
         if self.state.members.is_removed(self.config.me.id) {

@@ -12,7 +12,8 @@
 //! | membership changes, learner promotion | `members`; taking effect: `raft::conf_change`, `state::members` |
 //! | quota warnings and clearing NOSPACE | `space`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
-//! | removing compacted records, moving large values | `upkeep` |
+//! | removing compacted records | `upkeep` |
+//! | moving values to files, NOSPACE for lack of memory | `memory` |
 //! | writing checkpoints and shortening the log | `checkpoints`, `persist` |
 //! | taking over a leader's snapshot | `install` |
 //! | starting, `--force-new-cluster` | `boot`, `force` |
@@ -28,6 +29,7 @@ mod ids;
 mod install;
 mod lease;
 mod members;
+mod memory;
 mod persist;
 mod proposals;
 mod propose;
@@ -58,6 +60,7 @@ use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
 use ids::Ids;
 use install::Install;
+use memory::Memory;
 use persist::{Persist, Purpose};
 use proposals::Proposals;
 use publish::Publish;
@@ -73,6 +76,7 @@ pub struct Replica {
     checkpoints: Checkpoints,
     install: Install,
     space: Space,
+    memory: Memory,
     compactor: Compactor,
     /// The first entries of a new cluster are not durable yet; until then this member takes no part.
     is_founding: bool,
@@ -199,13 +203,15 @@ impl Replica {
                 }
             }
             Input::DiskFull => self.is_disk_full = true,
-            Input::CheckpointDone { index, bytes, image, large_values } => {
+            Input::CheckpointDone { index, bytes, cold } => {
                 if self.checkpoint_done(index, bytes)
-                    && let Some(image) = image
+                    && let Some(cold) = cold
                 {
-                    self.state.store.relocate(image, large_values);
+                    self.checkpoint_mapped(bytes, cold);
                 }
             }
+            Input::Spilled { cold } => self.spilled(now, cold),
+            Input::MemoryTight { is_tight } => self.memory_tight(now, is_tight),
             Input::CheckpointFailed { index } => self.checkpoint_failed(now, index),
             Input::CheckpointSent { to, index, shipment } => self.checkpoint_sent(now, to, index, shipment),
             Input::CheckpointArrived { from, message, draft } => {
@@ -226,6 +232,9 @@ impl Replica {
         }
         if self.raft.deadline() <= now {
             self.raft.tick(now);
+        }
+        if self.leader_doubt_due().is_some_and(|due| due <= now) {
+            self.raft.doubt_leader();
         }
         if self.lease_deadline().is_some_and(|due| due <= now) {
             self.expire_leases(now);
@@ -253,6 +262,8 @@ impl Replica {
             let begins_round = self.reads.wants_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
             wake_at(begins_round.then_some(now));
             wake_at(self.upkeep_due(now));
+            wake_at(self.memory.due());
+            wake_at(self.leader_doubt_due());
         }
         let timeout = self.config.request_timeout();
         wake_at(self.proposals.oldest().map(|since| since + timeout));
@@ -264,6 +275,13 @@ impl Replica {
         wake_at(self.publish.due());
         wake_at(self.checkpoints.due());
         (next < Moment(u64::MAX)).then_some(next)
+    }
+
+    /// A learner has no election timer. One that serves clients must still notice that it is cut off.
+    fn leader_doubt_due(&self) -> Option<Moment> {
+        self.raft.leader_doubt_due().filter(|_| {
+            self.config.learner_reads && !self.config.bugs.has(SeededBug::LearnerTrustsSilentLeader)
+        })
     }
 
     /// Every step of Raft is kept from now on, for a checker; see [`Replica::take_raft_steps`].

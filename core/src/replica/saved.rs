@@ -1,5 +1,5 @@
 //! See [`crate::saved`]: a member between two turns.
-use super::Replica;
+use super::{Replica, memory::Memory};
 use crate::{
     RaftStatus, Reply, StateUpdate, Ticket,
     raft::Status,
@@ -18,6 +18,7 @@ impl Saved for Replica {
             checkpoints,
             install,
             space,
+            memory,
             compactor,
             is_founding,
             proposals,
@@ -91,6 +92,7 @@ impl Saved for Replica {
         to.field("compaction_left", compaction_left);
         update.as_ref().map(|update| update.raft_status).save(to);
         to.field("first_election", first_election);
+        to.field("memory", memory);
     }
 
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
@@ -102,6 +104,7 @@ impl Saved for Replica {
             checkpoints: Saved::load(from)?,
             install: Saved::load(from)?,
             space: Saved::load(from)?,
+            memory: Memory::default(),
             compactor: Saved::load(from)?,
             is_founding: Saved::load(from)?,
             proposals: Saved::load(from)?,
@@ -144,6 +147,7 @@ impl Saved for Replica {
             replica.update = Some(Arc::new(StateUpdate { raft_status, ..now }));
         }
         replica.first_election = from.since(2)?;
+        replica.memory = from.since(3)?;
         Ok(replica)
     }
 }

@@ -41,6 +41,7 @@ impl Replica {
         self.reply_to_reads(now);
         self.continue_compaction(now);
         self.continue_relocation();
+        self.check_memory(now);
         self.check_space(now);
     }
 
@@ -52,6 +53,10 @@ impl Replica {
         // Behind the write: how much the log has grown decides whether a checkpoint is due.
         self.take_checkpoint(now, effects);
         self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
+        if let Some(budget) = self.config.memory {
+            self.raft.forget_for_silent(budget.log);
+        }
+        self.spill_if_due(now, effects);
     }
 
     /// Raft releases a message only when the term and vote behind it are durable, so all may leave now.

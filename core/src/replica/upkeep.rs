@@ -1,11 +1,11 @@
-//! Work behind the writes: removing what compactions have made unreadable, and moving large values out of the heap.
+//! Work behind the writes: removing what compactions have made unreadable.
 //!
 //! Each turn does a small slice, so that requests have their turn in between. A turn can apply a thousand writes, so a
 //! slice of a fixed size would let a backlog grow with the number of writers. So each write also earns a share of the
 //! work that is more than itself ([`Limits::upkeep`](crate::Limits)). A walk over the records then ends before the writes
 //! have added as many again, and what waits is bounded by what clients can read.
-use super::{Replica, checkpoints::LOG_SHARE};
-use crate::{Moment, SeededBug};
+use super::Replica;
+use crate::{Moment, SeededBug, store::Holder};
 
 impl Replica {
     /// Removes a slice of the records that compactions have made unreadable, and answers clients that wait for the end.
@@ -61,23 +61,13 @@ impl Replica {
         tally.compacted_records += removed as u64;
     }
 
-    /// When the next slice of a compaction is due.
+    /// When the next slice of a compaction or a relocation is due.
     pub(super) fn upkeep_due(&self, now: Moment) -> Option<Moment> {
         let store = &self.state.store;
-        if store.is_relocating() || store.is_compacting() && self.compaction_left > 0 {
+        let is_relocating = store.is_relocating(Holder::Checkpoint) || store.is_relocating(Holder::Spill);
+        if is_relocating || store.is_compacting() && self.compaction_left > 0 {
             return Some(now);
         }
         store.is_compacting().then_some(self.compaction_due.max(now))
-    }
-
-    /// Moves a few large values from the heap into the newest checkpoint. The state is published only at the end.
-    pub(super) fn continue_relocation(&mut self) {
-        if self.state.store.is_relocating() {
-            // The next checkpoint is due when the log has grown by a part of this one. All values must be moved by then.
-            let written: u64 = self.changes.iter().map(|change| change.record.stored_len()).sum();
-            let earned = written * LOG_SHARE * self.work_per_write() as u64;
-            let bytes = usize::try_from(earned).unwrap_or(usize::MAX);
-            self.is_dirty |= self.state.store.relocate_step(self.config.relocation_batch, bytes);
-        }
     }
 }

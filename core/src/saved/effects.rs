@@ -71,6 +71,10 @@ pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> 
             12
         }
         Effect::Released => 13,
+        Effect::Spill { keyspace } => {
+            keyspace.revision().save(to);
+            14
+        }
     };
     let sum = crc32c::of(&to.bytes);
     to.bytes.clear();
@@ -79,7 +83,7 @@ pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> 
 
 /// The kind of an effect by its number, for people.
 pub fn name_of_effect(kind: u8) -> &'static str {
-    const NAMES: [&str; 14] = [
+    const NAMES: [&str; 15] = [
         "a write to the log",
         "a checkpoint",
         "a removal of old files",
@@ -94,6 +98,7 @@ pub fn name_of_effect(kind: u8) -> &'static str {
         "the end of a removed member",
         "the end of the member",
         "the release of a removed member",
+        "a spill file",
     ];
     NAMES.get(usize::from(kind)).copied().unwrap_or("an effect of a later version")
 }

@@ -2,10 +2,9 @@
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
     Input, MemberChange, Order, Shipment,
-    store::StoredValue,
+    store::ColdRecords,
     view::{Restored, View},
 };
-use bytes::Bytes;
 
 saved!(enum Shipment {
     0 Complete {}
@@ -25,8 +24,18 @@ saved!(enum MemberChange {
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct Restored { view, log_position, bytes });
 
-/// Two inputs bring a file. Of the image of a checkpoint only the number of its large values is saved: a loaded member
-/// keeps them in memory. The contents of a staged checkpoint are recorded apart, see [`Reader::staged`].
+/// Only their number is saved: a loaded member keeps its values on the heap.
+fn save_cold(cold: Option<&ColdRecords>, to: &mut Writer<'_>) {
+    cold.is_some().save(to);
+    cold.map_or(0, ColdRecords::len).save(to);
+}
+
+fn load_cold(from: &mut Reader<'_>) -> Result<Option<ColdRecords>, Damaged> {
+    let (is_mapped, len) = (bool::load(from)?, usize::load(from)?);
+    Ok(is_mapped.then(|| ColdRecords::absent(len)))
+}
+
+/// The contents of a staged checkpoint are recorded apart, see [`Reader::staged`].
 impl Saved for Input {
     fn save(&self, to: &mut Writer<'_>) {
         let mut kind = |kind| to.byte(kind);
@@ -82,12 +91,11 @@ impl Saved for Input {
                 upto.save(to);
             }
             Input::DiskFull => kind(11),
-            Input::CheckpointDone { index, bytes, image, large_values } => {
+            Input::CheckpointDone { index, bytes, cold } => {
                 kind(12);
                 index.save(to);
                 bytes.save(to);
-                image.is_some().save(to);
-                large_values.len().save(to);
+                save_cold(cold.as_ref(), to);
             }
             Input::CheckpointFailed { index } => {
                 kind(13);
@@ -109,6 +117,14 @@ impl Saved for Input {
                 kind(16);
                 draft.save(to);
                 restored.is_some().save(to);
+            }
+            Input::Spilled { cold } => {
+                kind(17);
+                save_cold(cold.as_ref(), to);
+            }
+            Input::MemoryTight { is_tight } => {
+                kind(18);
+                is_tight.save(to);
             }
         }
     }
@@ -134,8 +150,7 @@ impl Saved for Input {
             12 => Input::CheckpointDone {
                 index: Saved::load(from)?,
                 bytes: Saved::load(from)?,
-                image: bool::load(from)?.then(Bytes::new),
-                large_values: StoredValue::load_absent(from)?,
+                cold: load_cold(from)?,
             },
             13 => Input::CheckpointFailed { index: Saved::load(from)? },
             14 => Input::CheckpointSent {
@@ -155,6 +170,8 @@ impl Saved for Input {
                     false => None,
                 },
             },
+            17 => Input::Spilled { cold: load_cold(from)? },
+            18 => Input::MemoryTight { is_tight: Saved::load(from)? },
             _ => return Err(Damaged),
         })
     }

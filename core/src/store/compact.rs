@@ -5,7 +5,7 @@
 use super::{
     Keyspace, Record, Store,
     compactions::{Compactions, Job},
-    record::{At, ByRevision},
+    order::{At, ByRevision},
 };
 use crate::{ClientError, SeededBug};
 use alloc::{sync::Arc, vec::Vec};
@@ -115,7 +115,7 @@ impl Store {
 impl Record {
     /// The part of a compaction's budget that this record takes.
     pub fn visits(&self) -> usize {
-        1 + self.unverified_value().len() / BYTES_PER_VISIT
+        1 + self.value_len() / BYTES_PER_VISIT
     }
 }
 
@@ -127,12 +127,15 @@ impl Keyspace {
 
     fn remove(&mut self, record: &Record) {
         self.bytes -= record.stored_len();
+        if !self.bugs.has(SeededBug::IndexNeverShrinks) {
+            self.index_bytes -= record.index_len();
+        }
         let at = At { key: record.key(), revision: record.revision() };
         let from_history = self.history.remove_floor(at);
-        let from_log = self.log.remove_floor(|change: &ByRevision| change.0.revision() <= record.revision());
+        let from_log = self.log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);
         assert!(
-            from_history.is_some_and(|(version, _)| version.0 == *record)
-                && from_log.is_some_and(|(change, ())| change.0 == *record),
+            from_history.is_some_and(|(version, _)| version.0.revision() == at.revision)
+                && from_log.is_some_and(|(change, ())| change.0.revision() == at.revision),
             "a record is in both trees or in none"
         );
     }

@@ -69,9 +69,14 @@ impl Sum {
         Sum(crc32c::of(b"key"))
     }
 
+    /// Reads no cold value: the checksum of its row is enough, and the disk would hold up the caller.
     pub fn feed(&mut self, record: &Record, scratch: &mut Vec<u8>) {
         scratch.clear();
         record.stored_key(scratch);
+        if let Some(row) = record.row_facts() {
+            self.0 = crc32c::joined(crc32c::chain(self.0, scratch), row.sum, row.len as u32);
+            return;
+        }
         record.stored_value(scratch);
         self.0 = crc32c::chain(self.0, scratch);
     }

@@ -1,5 +1,6 @@
 //! Writes records as clients see them, without a message in between: the same bytes as those of [`Record::to_kv`].
 use super::Record;
+use crate::varint;
 use alloc::vec::Vec;
 use prost::encoding::encoded_len_varint;
 
@@ -9,14 +10,18 @@ const LENGTH_DELIMITED: u8 = 2;
 
 /// A pair that is ready to be written as a field of another message.
 pub struct EncodedKv<'a> {
-    key: &'a [u8],
     value: &'a [u8],
-    /// All fields but the key and the value's bytes.
-    numbers: Numbers,
-    /// The value's place in `numbers`.
-    value_at: usize,
+    around: Around<'a>,
     /// The length of the message.
     len: usize,
+}
+
+/// All of a message but the bytes of the value.
+enum Around<'a> {
+    /// `value_at`: the value's place in `numbers`.
+    Fields { key: &'a [u8], numbers: Numbers, value_at: usize },
+    /// The row of a cold record is the message.
+    Row { before: &'a [u8], behind: &'a [u8] },
 }
 
 /// Five numbers of at most 11 bytes, and the length of the value.
@@ -55,20 +60,26 @@ pub fn field_len(len: usize) -> usize {
 impl<'a> EncodedKv<'a> {
     /// `keys_only`: without the value.
     pub fn new(record: &'a Record, keys_only: bool) -> EncodedKv<'a> {
-        let key = record.key();
+        if !keys_only && let Some(row) = record.row(false) {
+            let around =
+                Around::Row { before: &row.bytes[..row.value.start], behind: &row.bytes[row.value.end..] };
+            return EncodedKv { value: &row.bytes[row.value], around, len: row.bytes.len() };
+        }
+        let (key, meta, _) = record.parts();
         let value = if keys_only { &[] } else { record.value() };
         let mut numbers = Numbers { bytes: [0; 64], len: 0 };
-        numbers.field(2, record.create_revision());
-        numbers.field(3, record.mod_revision());
-        numbers.field(4, record.version());
+        numbers.field(2, meta.create_revision);
+        numbers.field(3, meta.main);
+        numbers.field(4, meta.version);
         if !value.is_empty() {
             numbers.push(5 << 3 | LENGTH_DELIMITED);
             numbers.varint(value.len() as u64);
         }
         let value_at = numbers.len;
-        numbers.field(6, record.lease());
+        numbers.field(6, meta.lease);
         let key_len = if key.is_empty() { 0 } else { field_len(key.len()) };
-        EncodedKv { key, value, value_at, len: key_len + numbers.len + value.len(), numbers }
+        let len = key_len + numbers.len + value.len();
+        EncodedKv { value, around: Around::Fields { key, numbers, value_at }, len }
     }
 
     /// The length of the whole field.
@@ -78,19 +89,25 @@ impl<'a> EncodedKv<'a> {
 
     /// Appends the pair as this field. `value` appends the value, or puts it elsewhere.
     pub fn write(&self, field: u8, into: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>, &[u8])) {
-        let mut head = Numbers { bytes: [0; 64], len: 0 };
-        head.push(field << 3 | LENGTH_DELIMITED);
-        head.varint(self.len as u64);
-        if !self.key.is_empty() {
-            head.push(1 << 3 | LENGTH_DELIMITED);
-            head.varint(self.key.len() as u64);
-        }
-        into.extend_from_slice(&head.bytes[..head.len]);
-        into.extend_from_slice(self.key);
-        into.extend_from_slice(&self.numbers.bytes[..self.value_at]);
+        into.push(field << 3 | LENGTH_DELIMITED);
+        varint::append(self.len as u64, into);
+        let (before, behind) = match &self.around {
+            Around::Fields { key, numbers, value_at } => {
+                if !key.is_empty() {
+                    into.push(1 << 3 | LENGTH_DELIMITED);
+                    varint::append(key.len() as u64, into);
+                    into.extend_from_slice(key);
+                }
+                numbers.bytes[..numbers.len].split_at(*value_at)
+            }
+            Around::Row { before, behind } => (*before, *behind),
+        };
+        into.extend_from_slice(before);
         if !self.value.is_empty() {
             value(into, self.value);
         }
-        into.extend_from_slice(&self.numbers.bytes[self.value_at..self.numbers.len]);
+        if !behind.is_empty() {
+            into.extend_from_slice(behind);
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! HashKV: one number for everything up to a revision, equal to the one that an etcd member computes.
-use super::{Keyspace, KeyspaceHash, Record, compactions::Sum, record::ByRevision};
+use super::{Keyspace, KeyspaceHash, Record, compactions::Sum, order::ByRevision};
 use crate::{ClientError, KeyRange, SeededBug};
 use alloc::vec::Vec;
 

@@ -1,7 +1,8 @@
 //! One immutable state of the keyspace, and every way to read it.
 use super::{
+    Record,
     compactions::Compactions,
-    record::{At, ByKey, ByRevision, Record},
+    order::{At, ByKey, ByRevision},
     tree::{Counted, Head, Iter, Probe, Tree},
 };
 use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
@@ -22,6 +23,7 @@ pub struct Keyspace {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) bytes: u64,
+    pub(super) index_bytes: u64,
     pub(super) compactions: Arc<Compactions>,
     pub(super) bugs: SeededBugs,
 }
@@ -48,6 +50,7 @@ impl Default for Keyspace {
             revision: 1,
             compacted: -1,
             bytes: 0,
+            index_bytes: 0,
             compactions: Arc::default(),
             bugs: SeededBugs::NONE,
         }
@@ -97,6 +100,12 @@ impl Keyspace {
     /// compaction has come, so nothing replicated may depend on it.
     pub fn bytes_total(&self) -> u64 {
         self.bytes
+    }
+
+    /// An estimate of the memory that the keyspace needs without its values, in bytes. It differs between members as
+    /// [`Keyspace::bytes_total`] does.
+    pub fn index_bytes(&self) -> u64 {
+        self.index_bytes
     }
 
     /// [`ClientError::FutureRev`] or [`ClientError::Compacted`] unless clients may read at this revision.
@@ -222,35 +231,39 @@ impl Keyspace {
                 *version = Version::Past;
             }
         });
-        self.append(record);
-    }
-
-    /// Adds one more change to the log alone. [`Keyspace::build_history`] must follow before anything is read.
-    pub(super) fn append(&mut self, record: Record) {
         self.bytes += record.stored_len();
+        self.index_bytes += record.index_len();
         self.log.insert(ByRevision(record), ());
     }
 
-    /// Makes the history from the log. Sorting all changes takes much less time than inserting each.
-    pub(super) fn build_history(&mut self) {
-        let keys = || self.log.iter().map(|(change, ())| change.0.key());
-        let first = keys().next().unwrap_or_default();
-        let skip = keys().fold(first.len(), |skip, key| {
-            let is_shared = key.starts_with(&first[..skip]);
-            if is_shared { skip } else { key.iter().zip(first).take_while(|(a, b)| a == b).count() }
-        });
+    /// Makes the history and the sizes from the log. Sorting all changes takes much less time than inserting each.
+    pub(super) fn complete_from_log(&mut self) {
+        let records = || self.log.iter().map(|(change, ())| &change.0);
+        let first = records().next().map_or(&[][..], Record::key);
+        let (mut skip, mut bytes, mut index_bytes) = (first.len(), 0, 0);
+        for record in records() {
+            if !record.key().starts_with(&first[..skip]) {
+                skip = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
+            }
+            bytes += record.stored_len();
+            index_bytes += record.index_len();
+        }
         // As in the tree's nodes, most comparisons need no more of a key than its head.
-        let with_head = |record: &Record| (u64::of(record.key(), skip), ByKey(record.clone()));
-        let mut versions: Vec<(u64, ByKey)> =
-            self.log.iter().map(|(change, ())| with_head(&change.0)).collect();
-        versions.sort_unstable();
-        let mut versions = versions.into_iter().map(|(_, version)| version).peekable();
+        let mut versions: Vec<(u64, &Record)> =
+            records().map(|record| (u64::of(record.key(), skip), record)).collect();
+        versions.sort_unstable_by(|(a, one), (b, other)| {
+            a.cmp(b).then_with(|| (one.key(), one.revision()).cmp(&(other.key(), other.revision())))
+        });
+        let mut versions = versions.into_iter().peekable();
         self.history = Tree::of_ascending(core::iter::from_fn(|| {
-            let version = versions.next()?;
-            let is_past = version.0.is_tombstone()
-                || versions.peek().is_some_and(|next| next.0.key() == version.0.key());
-            Some((version, if is_past { Version::Past } else { Version::Live }))
+            let (head, record) = versions.next()?;
+            let is_past = record.is_tombstone()
+                || versions
+                    .peek()
+                    .is_some_and(|(next_head, next)| *next_head == head && next.key() == record.key());
+            Some((ByKey(record.clone()), if is_past { Version::Past } else { Version::Live }))
         }));
+        (self.bytes, self.index_bytes) = (bytes, index_bytes);
     }
 
     /// Whether reading at this revision reads the newest state.

@@ -2,15 +2,18 @@
 //!
 //! [`Store`] is the only writer (`write`); [`Keyspace`] is an immutable state of it, cheap to clone, for all readers.
 //! `compact` removes old revisions, `hash` answers HashKV, `restore` rebuilds a keyspace from etcd's backend rows,
-//! `relocate` moves large values from the heap into the file of a checkpoint.
+//! `relocate` moves values from the heap into files, where `cold` finds them.
 //! Each change of a key is one [`Record`], shared by history, log, watchers and responses.
 //!
 //! The store knows nothing of Raft, lease expiry or request validation: its callers have checked.
+mod cold;
 mod compact;
 mod compactions;
 mod encode;
 mod hash;
+mod head;
 mod keyspace;
+mod order;
 mod record;
 mod relocate;
 mod restore;
@@ -19,12 +22,13 @@ mod stored_pair;
 pub mod tree;
 mod write;
 
+pub use cold::{ColdRecords, MappedFile, Packer};
 pub use compactions::KeyspaceHash;
 pub use encode::{EncodedKv, field_len};
 pub use hash::Hashing;
 pub use keyspace::Keyspace;
 pub use record::{CHANGED_VALUE, Record};
-pub use relocate::StoredValue;
+pub use relocate::Holder;
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
 pub use write::{Store, Write};
 

@@ -1,163 +1,194 @@
-//! One change of one key. Small values are in the same allocation as the key; large ones are shared.
-use super::tree::{Key, Probe};
+//! One change of one key. A hot record has its value on the heap, a cold one in a mapped file.
+use super::{
+    cold::Block,
+    head::{self, BEFORE_KEY, HOT_BYTES, Head, Meta, RowFacts},
+};
 use crate::{crc32c, varint};
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::{Buf, Bytes};
-use core::{cmp::Ordering, fmt, hint::black_box};
+use core::{fmt, hint::black_box, ops::Range};
 use detcd_proto::mvccpb::KeyValue;
 use prost::encoding::encoded_len_varint;
+use triomphe::ThinArc;
 
 /// A version of a key, or the tombstone that ended it. Cloning shares it.
-///
-/// All fields are in one allocation, because a million keys are a million records. Only a value of [`LARGE`] bytes or
-/// more is a buffer of its own: that of the log entry that brought it, or the mapped image of a checkpoint.
-///
-/// | bytes | field, integers little-endian |
-/// |---|---|
-/// | 4 | length of the key |
-/// | | the key, near the front because searches read it |
-/// | 4 | sub-revision |
-/// | 8 | main revision |
-/// | 8 | revision of the put that created the key; 0 in a tombstone |
-/// | 8 | version, counted from 1; 0 in a tombstone |
-/// | 8 | lease or 0 |
-/// | | the value, unless it is large |
 #[derive(Clone)]
 pub struct Record(Body);
 
 /// Two words: a million keys have two million of these.
 #[derive(Clone)]
 enum Body {
-    Whole(Arc<[u8]>),
+    /// Head and value in one allocation.
+    Whole(ThinArc<(), u8>),
     Split(Arc<Split>),
+    /// The `nth` record of the block, whose head begins `at` this byte.
+    Cold {
+        block: Arc<Block>,
+        at: u32,
+        nth: u16,
+    },
 }
 
-const _: () = assert!(size_of::<Record>() == 2 * size_of::<usize>());
+const _: () = assert!(size_of::<Record>() <= 2 * size_of::<u64>());
 
+/// A hot record with a [`LARGE`] value, which shares the buffer of the log entry that brought it.
 struct Split {
-    head: Arc<[u8]>,
+    head: Box<[u8]>,
     value: Bytes,
-    /// The checksum of a value in a mapped file. The system drops pages and reads them again, and the disk may return
-    /// other bytes then.
-    sum: Option<u32>,
 }
 
 /// The beginning of the panic message with which a member ends if a mapped value has changed.
 pub const CHANGED_VALUE: &str = "the disk has changed a value in a mapped checkpoint";
 
-impl Split {
-    /// Panics if the value has changed: neither an answer nor a later state may be made from it.
-    fn verified(&self) -> &Bytes {
-        assert!(self.sum.is_none_or(|sum| sum == crc32c::of(&self.value)), "{CHANGED_VALUE}");
-        &self.value
-    }
-}
-
 /// Values of this many bytes are shared instead of copied. Below, the second allocation costs more than it saves.
 pub const LARGE: usize = 2048;
 
-const KEY: usize = 4;
-/// The length of the numbers between key and value.
-const NUMBERS: usize = 4 + 4 * 8;
+/// The memory of a cold record beside its key, with its entries in both trees, in bytes.
+const INDEX_BYTES: u64 = 88;
+/// The memory of a key in the set of its lease, beside the key.
+const LEASED_BYTES: u64 = 64;
 
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Meta {
-    pub main: i64,
-    pub sub: i64,
-    pub create_revision: i64,
-    pub version: i64,
-    pub lease: i64,
+/// The row of a cold record that has a value.
+pub(super) struct Row<'a> {
+    pub bytes: &'a [u8],
+    /// The place of the value in it.
+    pub value: Range<usize>,
+    /// `None` under a seeded bug that trusts the disk.
+    sum: Option<u32>,
+}
+
+impl Row<'_> {
+    /// Panics if the row has changed: the system drops pages and reads them again, and the disk may return other bytes
+    /// then. Neither an answer nor a later state may be made from them.
+    fn verified(self) -> Self {
+        assert!(self.sum.is_none_or(|sum| sum == crc32c::of(self.bytes)), "{CHANGED_VALUE}");
+        self
+    }
+}
+
+/// Lends the head of a record to a [`Bytes`].
+struct SharedHead(Record);
+
+impl AsRef<[u8]> for SharedHead {
+    fn as_ref(&self) -> &[u8] {
+        self.0.head()
+    }
 }
 
 impl Record {
     /// Shares a large value and copies a small one. `scratch` is reused between calls.
     pub(super) fn new(meta: Meta, key: &[u8], value: &Bytes, scratch: &mut Vec<u8>) -> Record {
-        if value.len() >= LARGE {
-            Record::with_large(meta, key, value.clone(), None, scratch)
-        } else {
-            Record::with_small(meta, key, value, scratch)
+        if value.len() < LARGE {
+            return Record::copied(meta, key, value, scratch);
         }
+        scratch.clear();
+        head::write_hot(meta, key, scratch);
+        Record(Body::Split(Arc::new(Split { head: scratch[..].into(), value: value.clone() })))
     }
 
-    /// `sum`: the checksum of a value that is a part of a mapped file.
-    pub(super) fn with_large(
-        meta: Meta,
-        key: &[u8],
-        value: Bytes,
-        sum: Option<u32>,
-        scratch: &mut Vec<u8>,
-    ) -> Record {
-        debug_assert!(value.len() >= LARGE, "equal records have the same form");
-        write_head(meta, key, scratch);
-        Record(Body::Split(Arc::new(Split { head: Arc::from(&scratch[..]), value, sum })))
-    }
-
-    /// Copies the value twice: safe Rust can only fill an `Arc<[u8]>` in place byte by byte, which is no faster, and
+    /// Copies a small value twice: safe Rust can only fill a shared slice in place byte by byte, which is no faster, and
     /// far slower in unoptimised builds.
-    pub(super) fn with_small(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Record {
-        debug_assert!(value.len() < LARGE, "equal records have the same form");
-        write_head(meta, key, scratch);
+    pub(super) fn copied(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Record {
+        if value.len() >= LARGE {
+            return Record::new(meta, key, &Bytes::copy_from_slice(value), scratch);
+        }
+        scratch.clear();
+        head::write_hot(meta, key, scratch);
         scratch.extend_from_slice(value);
-        Record(Body::Whole(Arc::from(&scratch[..])))
+        Record(Body::Whole(ThinArc::from_header_and_slice((), scratch)))
     }
 
-    /// The same record with its large value in a mapped file; `None` if the value is small.
-    pub(super) fn moved_to(&self, value: Bytes, sum: Option<u32>) -> Option<Record> {
-        let Body::Split(split) = &self.0 else { return None };
-        Some(Record(Body::Split(Arc::new(Split { head: split.head.clone(), value, sum }))))
+    pub(super) fn cold(block: Arc<Block>, at: u32, nth: u16) -> Record {
+        Record(Body::Cold { block, at, nth })
     }
 
-    /// The checksum of the value. A mapped one is not read for it.
-    pub(super) fn sum(&self) -> u32 {
-        self.mapped_sum(self.unverified_value()).unwrap_or_else(|| crc32c::of(self.unverified_value()))
+    /// The block of a cold record, and the offset of its head and its number there.
+    pub(super) fn in_block(&self) -> Option<(&Arc<Block>, u32, u16)> {
+        let Body::Cold { block, at, nth } = &self.0 else { return None };
+        Some((block, *at, *nth))
     }
 
-    /// The checksum of `value`, if that is this record's own buffer and a part of a mapped file.
-    pub(super) fn mapped_sum(&self, value: &[u8]) -> Option<u32> {
-        let Body::Split(split) = &self.0 else { return None };
-        split.sum.filter(|_| core::ptr::eq(&split.value[..], value))
+    /// Whether the value is in a file.
+    pub fn is_cold(&self) -> bool {
+        matches!(self.0, Body::Cold { .. })
     }
 
-    /// The bytes from the length of the key on, up to the value at least.
-    fn head(&self) -> &[u8] {
+    /// Reads the reference count that a clone changes.
+    pub(super) fn fetch(&self) {
+        black_box(match &self.0 {
+            Body::Whole(whole) => whole.slice.len(),
+            Body::Split(split) => Arc::strong_count(split),
+            Body::Cold { block, .. } => Arc::strong_count(block),
+        });
+    }
+
+    /// Bytes that begin with the head.
+    #[inline]
+    pub(super) fn head(&self) -> &[u8] {
         match &self.0 {
-            Body::Whole(bytes) => bytes,
+            Body::Whole(whole) => &whole.slice,
             Body::Split(split) => &split.head,
+            Body::Cold { block, at, .. } => &block.heads[*at as usize..],
         }
     }
 
-    /// [`Record::head`] as a buffer that clients can hold.
-    fn shared_head(&self) -> Bytes {
-        Bytes::from_owner(match &self.0 {
-            Body::Whole(bytes) => bytes.clone(),
-            Body::Split(split) => split.head.clone(),
+    /// The key, the numbers, and the length of the value.
+    #[inline]
+    pub(super) fn parts(&self) -> (&[u8], Meta, usize) {
+        let head = Head::of(self.head());
+        match &self.0 {
+            Body::Whole(whole) => (head.key, head.hot(), whole.slice.len() - HOT_BYTES - head.key.len()),
+            Body::Split(split) => (head.key, head.hot(), split.value.len()),
+            Body::Cold { .. } => {
+                let (meta, row) = head.cold();
+                (head.key, meta, row.value_len)
+            }
+        }
+    }
+
+    /// `None` unless the record is cold and has a value.
+    pub(super) fn row_facts(&self) -> Option<RowFacts> {
+        self.is_cold().then(|| Head::of(self.head()).cold().1).filter(|row| row.value_len > 0)
+    }
+
+    /// `in_order`: the caller reads records by ascending revision, as the file has them.
+    #[inline]
+    fn unverified_row(&self, in_order: bool) -> Option<Row<'_>> {
+        let (block, _, nth) = self.in_block()?;
+        let (meta, RowFacts { sum, len, value_len }) = Head::of(self.head()).cold();
+        let end = len - number_len(meta.lease);
+        (value_len > 0).then(|| Row {
+            bytes: block.row(nth, len, in_order),
+            value: end - value_len..end,
+            sum: (!block.is_trusted).then_some(sum),
         })
+    }
+
+    /// The row, if it is the encoding of this pair.
+    #[inline]
+    pub(super) fn row(&self, in_order: bool) -> Option<Row<'_>> {
+        self.unverified_row(in_order).filter(|row| row.sum.is_some()).map(Row::verified)
     }
 
     /// Whether the value is [`LARGE`].
     pub fn has_large_value(&self) -> bool {
-        matches!(self.0, Body::Split(_))
+        self.value_len() >= LARGE
     }
 
-    /// The key, and the numbers between it and the value. Searches spend much of their time here.
     #[inline]
-    fn parts(&self) -> (&[u8], &[u8; NUMBERS]) {
-        let (len, rest) = self.head().split_first_chunk().expect("the length of the key comes first");
-        let (key, rest) = rest.split_at(u32::from_le_bytes(*len) as usize);
-        (key, rest.first_chunk().expect("the numbers follow the key"))
+    pub fn key(&self) -> &[u8] {
+        Head::of(self.head()).key
     }
 
-    fn key_end(&self) -> usize {
-        KEY + self.key().len()
-    }
-
-    fn value_start(&self) -> usize {
-        self.key_end() + NUMBERS
+    /// Main and sub-revision: the order of changes.
+    #[inline]
+    pub fn revision(&self) -> (i64, i64) {
+        Head::of(self.head()).revision()
     }
 
     /// The revision that made this change.
     pub fn mod_revision(&self) -> i64 {
-        number(self.parts().1, 0)
+        self.revision().0
     }
 
     /// The position of this change within its revision, from 0.
@@ -166,79 +197,78 @@ impl Record {
     }
 
     pub fn create_revision(&self) -> i64 {
-        number(self.parts().1, 1)
+        self.parts().1.create_revision
     }
 
     pub fn version(&self) -> i64 {
-        number(self.parts().1, 2)
+        self.parts().1.version
     }
 
     pub fn lease(&self) -> i64 {
-        number(self.parts().1, 3)
+        self.parts().1.lease
     }
 
+    /// A record without a key is none: it only takes up its revision. A restore that skips revisions leaves one.
     pub fn is_tombstone(&self) -> bool {
-        self.version() == 0 && !self.is_blank()
+        let (key, meta, _) = self.parts();
+        meta.version == 0 && !key.is_empty()
     }
 
-    /// Whether the record has no key and only takes up its revision. A restore that skips revisions leaves one.
-    fn is_blank(&self) -> bool {
-        self.key().is_empty()
+    pub fn value_len(&self) -> usize {
+        self.parts().2
     }
 
-    pub fn key(&self) -> &[u8] {
-        self.parts().0
-    }
-
-    /// Reads all of a mapped value to verify it, as every method does that hands out the value.
+    /// Reads all of a cold value to verify it, as every method does that hands out the value.
     ///
     /// # Panics
     /// With [`CHANGED_VALUE`], if it has changed.
     pub fn value(&self) -> &[u8] {
-        match &self.0 {
-            Body::Whole(bytes) => &bytes[self.value_start()..],
-            Body::Split(split) => split.verified(),
+        match self.unverified_row(false).map(Row::verified) {
+            Some(row) => &row.bytes[row.value],
+            None => self.unverified_value(),
         }
     }
 
-    /// The value for its length or address, or after it was verified.
+    /// The value for its address, or after it was verified.
+    #[inline]
     pub fn unverified_value(&self) -> &[u8] {
         match &self.0 {
-            Body::Whole(bytes) => &bytes[self.value_start()..],
+            Body::Whole(whole) => &whole.slice[HOT_BYTES + self.key().len()..],
             Body::Split(split) => &split.value,
+            Body::Cold { .. } => self.unverified_row(false).map_or(&[], |row| &row.bytes[row.value]),
         }
     }
 
-    /// The value as a buffer of its own, which shares the record's bytes.
-    pub fn shared_value(&self) -> Bytes {
+    /// The value for another record. A cold one is copied: only the head of a cold record can verify it.
+    pub fn kept_value(&self) -> Bytes {
         match &self.0 {
-            Body::Whole(_) => self.shared_head().split_off(self.value_start()),
-            Body::Split(split) => split.verified().clone(),
-        }
-    }
-
-    /// [`Record::shared_value`] for a value that was verified just now.
-    pub(crate) fn shared_verified_value(&self) -> Bytes {
-        match &self.0 {
-            Body::Whole(_) => self.shared_value(),
             Body::Split(split) => split.value.clone(),
+            Body::Whole(_) | Body::Cold { .. } => Bytes::copy_from_slice(self.value()),
         }
     }
 
-    /// Main and sub-revision: the order of changes.
-    pub fn revision(&self) -> (i64, i64) {
-        revision(self.parts().1)
+    /// A buffer that shares `value`, which [`Record::value`] has returned just now.
+    pub(crate) fn share(&self, value: &[u8]) -> Bytes {
+        match &self.0 {
+            Body::Whole(_) => self.shared_head().slice_ref(value),
+            Body::Split(split) => split.value.clone(),
+            Body::Cold { block, .. } => block.share(value),
+        }
+    }
+
+    fn shared_head(&self) -> Bytes {
+        Bytes::from_owner(SharedHead(self.clone()))
     }
 
     /// The pair as clients see it, its bytes shared with this record. A tombstone gives only the key and the revision
     /// of the deletion, as in events.
     pub fn to_kv(&self) -> KeyValue {
-        let mut key = self.shared_head();
+        let head = self.shared_head();
         let value = match &self.0 {
-            Body::Whole(_) => key.split_off(self.value_start()),
-            Body::Split(split) => split.verified().clone(),
+            Body::Whole(_) => head.slice_ref(self.value()),
+            Body::Split(_) | Body::Cold { .. } => self.share(self.value()),
         };
-        self.pair(key, value)
+        self.pair(head, value)
     }
 
     /// [`Record::to_kv`] with an empty value.
@@ -246,82 +276,68 @@ impl Record {
         self.pair(self.shared_head(), Bytes::new())
     }
 
-    /// `key`: the record's bytes up to any point after its key.
-    fn pair(&self, mut key: Bytes, value: Bytes) -> KeyValue {
-        key.truncate(self.key_end());
-        key.advance(KEY);
-        KeyValue {
-            key,
-            create_revision: self.create_revision(),
-            mod_revision: self.mod_revision(),
-            version: self.version(),
-            value,
-            lease: self.lease(),
-        }
+    fn pair(&self, mut head: Bytes, value: Bytes) -> KeyValue {
+        let (key, Meta { main, create_revision, version, lease, .. }, _) = self.parts();
+        head.truncate(BEFORE_KEY + key.len());
+        head.advance(BEFORE_KEY);
+        KeyValue { key: head, create_revision, mod_revision: main, version, value, lease }
+    }
+
+    /// The length of the encoding of [`Record::to_kv`], or of [`Record::to_kv_without_value`]. Reads no value.
+    pub fn encoded_len(&self, keys_only: bool) -> usize {
+        let (key, meta, value_len) = self.parts();
+        pair_len(key.len(), meta, if keys_only { 0 } else { value_len })
     }
 
     /// The key of this change in etcd's backend: main revision, `_`, sub-revision, and `t` for a tombstone; integers
     /// big-endian.
     pub fn stored_key(&self, into: &mut Vec<u8>) {
-        into.extend_from_slice(&self.mod_revision().to_be_bytes());
+        let (main, sub) = self.revision();
+        into.extend_from_slice(&main.to_be_bytes());
         into.push(b'_');
-        into.extend_from_slice(&self.sub().to_be_bytes());
+        into.extend_from_slice(&sub.to_be_bytes());
         if self.is_tombstone() {
             into.push(b't');
         }
     }
 
-    /// The value of this change in etcd's backend: the marshalled pair, or only the key for a tombstone.
+    /// The value of this change in etcd's backend, its row: the marshalled pair, or only the key for a tombstone.
     pub fn stored_value(&self, into: &mut Vec<u8>) {
-        let (key, numbers) = self.parts();
+        if let Some(row) = self.row(true) {
+            return into.extend_from_slice(row.bytes);
+        }
+        let (key, meta, _) = self.parts();
         bytes_field(1, key, into);
-        let version = number(numbers, 2);
-        if version == 0 || key.is_empty() {
+        if meta.version == 0 || key.is_empty() {
             return;
         }
-        number_field(2, number(numbers, 1), into);
-        number_field(3, number(numbers, 0), into);
-        number_field(4, version, into);
+        number_field(2, meta.create_revision, into);
+        number_field(3, meta.main, into);
+        number_field(4, meta.version, into);
         bytes_field(5, self.value(), into);
-        number_field(6, number(numbers, 3), into);
-    }
-
-    /// The length of what follows the value in [`Record::stored_value`], in bytes.
-    pub fn stored_behind_value(&self) -> usize {
-        number_len(self.lease())
+        number_field(6, meta.lease, into);
     }
 
     /// The bytes that this change takes in a page of etcd's backend file: key, value and the page element that points
     /// at them.
     pub fn stored_len(&self) -> u64 {
         const KEY_AND_ELEMENT: usize = 17 + 16;
-        let (key, numbers) = self.parts();
-        if key.is_empty() {
-            return KEY_AND_ELEMENT as u64;
-        }
-        let mut len = KEY_AND_ELEMENT + bytes_len(key);
-        let version = number(numbers, 2);
-        if version == 0 {
-            // The mark of a tombstone in the row's key.
-            len += 1;
-        } else {
-            len += number_len(number(numbers, 0)) + number_len(number(numbers, 1)) + number_len(version);
-            len += bytes_len(self.unverified_value()) + number_len(number(numbers, 3));
-        }
-        len as u64
+        let (key, meta, value_len) = self.parts();
+        let row = match (key.len(), meta.version) {
+            (0, _) => 0,
+            // The mark of a tombstone is in the row's key.
+            (key, 0) => bytes_len(key) + 1,
+            (key, _) => pair_len(key, meta, value_len),
+        };
+        (KEY_AND_ELEMENT + row) as u64
     }
-}
 
-/// One of the numbers after the sub-revision.
-fn number(numbers: &[u8; NUMBERS], which: usize) -> i64 {
-    let at = 4 + 8 * which;
-    i64::from_le_bytes(numbers[at..at + 8].try_into().expect("eight bytes are eight bytes"))
-}
-
-/// Main and sub-revision.
-fn revision(numbers: &[u8; NUMBERS]) -> (i64, i64) {
-    let sub = u32::from_le_bytes(numbers[..4].try_into().expect("four bytes are four bytes"));
-    (number(numbers, 0), i64::from(sub))
+    /// An estimate of the memory that this record needs when it is cold, in bytes.
+    pub fn index_len(&self) -> u64 {
+        let (key, meta, _) = self.parts();
+        let leased = if meta.lease == 0 { 0 } else { LEASED_BYTES + key.len() as u64 };
+        INDEX_BYTES + key.len() as u64 + leased
+    }
 }
 
 /// Appends a field of a protobuf message, which is left out if it is empty.
@@ -341,8 +357,13 @@ fn number_field(tag: u8, number: i64, into: &mut Vec<u8>) {
     }
 }
 
-fn bytes_len(bytes: &[u8]) -> usize {
-    if bytes.is_empty() { 0 } else { 1 + encoded_len_varint(bytes.len() as u64) + bytes.len() }
+fn pair_len(key_len: usize, meta: Meta, value_len: usize) -> usize {
+    let numbers = [meta.create_revision, meta.main, meta.version, meta.lease];
+    bytes_len(key_len) + bytes_len(value_len) + numbers.into_iter().map(number_len).sum::<usize>()
+}
+
+fn bytes_len(len: usize) -> usize {
+    if len == 0 { 0 } else { 1 + encoded_len_varint(len as u64) + len }
 }
 
 fn number_len(number: i64) -> usize {
@@ -351,11 +372,8 @@ fn number_len(number: i64) -> usize {
 
 impl PartialEq for Record {
     fn eq(&self, other: &Record) -> bool {
-        match (&self.0, &other.0) {
-            (Body::Whole(a), Body::Whole(b)) => Arc::ptr_eq(a, b) || a == b,
-            (Body::Split(a), Body::Split(b)) => Arc::ptr_eq(a, b) || a.head == b.head && a.value == b.value,
-            (Body::Whole(_), Body::Split(_)) | (Body::Split(_), Body::Whole(_)) => false,
-        }
+        core::ptr::eq(self.head(), other.head())
+            || self.parts() == other.parts() && self.unverified_value() == other.unverified_value()
     }
 }
 impl Eq for Record {}
@@ -372,102 +390,3 @@ impl fmt::Debug for Record {
         write!(f, "{main}.{sub} put {key}={value} created={created} version={version} lease={lease:x}")
     }
 }
-
-/// Everything before the value, as in the table of [`Record`].
-fn write_head(meta: Meta, key: &[u8], into: &mut Vec<u8>) {
-    let key_len = u32::try_from(key.len()).expect("a request is far smaller than 4 GiB");
-    let sub =
-        u32::try_from(meta.sub).expect("a request changes fewer keys than its bytes, or than memory has");
-    into.clear();
-    into.extend_from_slice(&key_len.to_le_bytes());
-    into.extend_from_slice(key);
-    into.extend_from_slice(&sub.to_le_bytes());
-    for number in [meta.main, meta.create_revision, meta.version, meta.lease] {
-        into.extend_from_slice(&number.to_le_bytes());
-    }
-}
-
-/// A record in the history, ordered by key, then by revision.
-#[derive(Clone, Debug)]
-pub(super) struct ByKey(pub Record);
-
-impl Key for ByKey {
-    type Head = u64;
-    fn bytes(&self) -> &[u8] {
-        self.0.key()
-    }
-    fn fetch(&self) {
-        black_box(match &self.0.0 {
-            Body::Whole(bytes) => Arc::strong_count(bytes),
-            Body::Split(split) => Arc::strong_count(split),
-        });
-    }
-}
-
-/// The cut after this version of this key, whether that version exists or not.
-#[derive(Clone, Copy)]
-pub(super) struct At<'a> {
-    pub key: &'a [u8],
-    pub revision: (i64, i64),
-}
-
-impl ByKey {
-    pub fn cmp_to(&self, at: At<'_>) -> Ordering {
-        let (key, numbers) = self.0.parts();
-        key.cmp(at.key).then_with(|| revision(numbers).cmp(&at.revision))
-    }
-    fn place(&self) -> At<'_> {
-        At { key: self.0.key(), revision: self.0.revision() }
-    }
-}
-
-impl Probe<ByKey> for At<'_> {
-    fn is_behind(&self, version: &ByKey) -> bool {
-        version.cmp_to(*self).is_le()
-    }
-    fn bytes(&self) -> Option<&[u8]> {
-        Some(self.key)
-    }
-}
-
-impl Ord for ByKey {
-    fn cmp(&self, other: &ByKey) -> Ordering {
-        self.cmp_to(other.place())
-    }
-}
-impl PartialOrd for ByKey {
-    fn partial_cmp(&self, other: &ByKey) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl PartialEq for ByKey {
-    fn eq(&self, other: &ByKey) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-impl Eq for ByKey {}
-
-/// A record in the log of changes, ordered by revision alone.
-#[derive(Clone, Debug)]
-pub(super) struct ByRevision(pub Record);
-
-impl Key for ByRevision {
-    type Head = ();
-}
-
-impl Ord for ByRevision {
-    fn cmp(&self, other: &ByRevision) -> Ordering {
-        self.0.revision().cmp(&other.0.revision())
-    }
-}
-impl PartialOrd for ByRevision {
-    fn partial_cmp(&self, other: &ByRevision) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl PartialEq for ByRevision {
-    fn eq(&self, other: &ByRevision) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-impl Eq for ByRevision {}

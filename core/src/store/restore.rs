@@ -1,13 +1,15 @@
 //! Rebuilds the keyspace from the rows of etcd's backend.
 use super::{
-    Keyspace, Record,
+    Keyspace, MappedFile, Packer, Record,
     compactions::{Compactions, Job},
-    record::{ByRevision, LARGE, Meta},
-    relocate::slice,
+    encode::field_len,
+    head::Meta,
+    order::ByRevision,
     stored_pair::StoredPair,
+    tree::Tree,
 };
-use crate::{SeededBug, SeededBugs, crc32c};
-use alloc::{sync::Arc, vec::Vec};
+use crate::{SeededBug, SeededBugs};
+use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
 /// No cluster comes near this revision, and adding to it cannot overflow.
@@ -15,8 +17,6 @@ pub const REVISION_MAX: i64 = 1 << 62;
 
 const MAIN: usize = 8;
 const KEY_BYTES: usize = 17;
-/// The element that points at a row in a page, which [`Record::stored_len`] includes, in bytes.
-const ELEMENT: usize = 16;
 
 /// Takes the rows in the order of their keys; then `finish` takes the compaction bounds.
 #[derive(Debug, Default)]
@@ -24,8 +24,11 @@ pub struct Restoring {
     keyspace: Keyspace,
     newest: Option<(i64, i64)>,
     scratch: Vec<u8>,
-    /// The file with the rows, mapped into memory.
-    image: Option<Bytes>,
+    hot: Vec<Record>,
+    /// The file with the rows, and the records that leave their values there.
+    cold: Option<(MappedFile, Packer)>,
+    /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is a pair.
+    live: BTreeSet<Vec<u8>>,
     bugs: SeededBugs,
 }
 
@@ -55,9 +58,9 @@ impl Restoring {
         Restoring { bugs, ..Restoring::default() }
     }
 
-    /// Makes large values slices of this file instead of copies.
-    pub fn map(&mut self, image: Bytes) {
-        self.image = Some(image);
+    /// Leaves values in this file instead of copying them: `all`, or the large ones.
+    pub fn map(&mut self, image: MappedFile, all: bool) {
+        self.cold = Some((image, Packer::new(all)));
     }
 
     /// Adds a row after all before it. An error says why etcd cannot have written it.
@@ -94,43 +97,31 @@ impl Restoring {
             version: pair.version,
             lease: pair.lease,
         };
-        let record = self.record(meta, &pair, place);
-        // Such a row would not be written back as it is: a tombstone has only a key, and a put has a version.
-        if record.stored_len() != (key.len() + ELEMENT + value.len()) as u64
-            || record.is_tombstone() != is_tombstone
-        {
+        // Such a row would not be written back as it is.
+        if is_tombstone && value.len() != field_len(pair.key.len()) {
             return Err("a pair in another encoding than etcd's");
         }
         self.newest = Some(revision);
         if !(self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) && is_tombstone) {
             self.keyspace.revision = main;
         }
-        if !(self.bugs.has(SeededBug::LoneTombstoneNotRestored) && self.is_lone_tombstone(&record)) {
-            self.keyspace.append(record);
+        if self.bugs.has(SeededBug::LoneTombstoneNotRestored) {
+            if !is_tombstone {
+                self.live.insert(pair.key.to_vec());
+            } else if !self.live.remove(pair.key) {
+                return Ok(());
+            }
+        }
+        match (&mut self.cold, place) {
+            (Some((image, packer)), Some(place))
+                if packer.takes(pair.value.len())
+                    && place + value.len() as u64 <= image.at_random.len() as u64 =>
+            {
+                packer.add_parts(meta, pair.key, pair.value.len(), value, place);
+            }
+            _ => self.hot.push(Record::copied(meta, pair.key, pair.value, &mut self.scratch)),
         }
         Ok(())
-    }
-
-    /// For [`SeededBug::LoneTombstoneNotRestored`]: whether no restored pair precedes this tombstone.
-    fn is_lone_tombstone(&self, record: &Record) -> bool {
-        let mut earlier = self.keyspace.log.iter().rev().map(|(change, ())| &change.0);
-        record.is_tombstone()
-            && earlier.find(|earlier| earlier.key() == record.key()).is_none_or(Record::is_tombstone)
-    }
-
-    fn record(&mut self, meta: Meta, pair: &StoredPair<'_>, place: Option<u64>) -> Record {
-        if pair.value.len() < LARGE {
-            return Record::with_small(meta, pair.key, pair.value, &mut self.scratch);
-        }
-        let mapped = self
-            .image
-            .as_ref()
-            .zip(place)
-            .and_then(|(image, place)| slice(image, place + pair.value_at as u64, pair.value.len()));
-        let is_summed = mapped.is_some() && !self.bugs.has(SeededBug::LoadedValuesUnverified);
-        let sum = is_summed.then(|| crc32c::of(pair.value));
-        let value = mapped.unwrap_or_else(|| Bytes::copy_from_slice(pair.value));
-        Record::with_large(meta, pair.key, value, sum, &mut self.scratch)
     }
 
     /// `scheduled` and `finished` are the bounds of the last compactions that were begun and finished. The records
@@ -142,7 +133,17 @@ impl Restoring {
                 return Err("a compaction out of all bounds");
             }
         }
-        keyspace.build_history();
+        let mut cold = self.cold.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
+        if self.bugs.has(SeededBug::LoadedValuesUnverified) {
+            cold.trust(|_| true);
+        }
+        let (mut hot, mut cold) = (self.hot.into_iter().peekable(), cold.iter().peekable());
+        keyspace.log = Tree::of_ascending(core::iter::from_fn(move || {
+            let is_next =
+                |record: &Record| cold.peek().is_none_or(|cold| record.revision() < cold.revision());
+            Some((ByRevision(hot.next_if(is_next).or_else(|| cold.next())?), ()))
+        }));
+        keyspace.complete_from_log();
         let finished = finished.unwrap_or(-1);
         keyspace.compacted = scheduled.unwrap_or(-1).max(finished);
         if !self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) {

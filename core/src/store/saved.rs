@@ -2,14 +2,15 @@
 use super::{
     Keyspace, KeyspaceHash, Record, Store,
     compactions::{Compactions, Job, Sum},
-    record::{ByRevision, Meta},
+    head::Meta,
+    order::ByRevision,
     tree::Tree,
 };
 use crate::saved::{Damaged, Reader, Saved, Writer, saved};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-saved!(struct Store { keyspace, relocation, entry_bytes, bugs; scratch });
+saved!(struct Store { keyspace, to_checkpoint, entry_bytes, bugs; scratch } since 3 { to_spill });
 saved!(struct Compactions { pending, hashes, hashes_max });
 saved!(struct Job { bound, previous, next, sum, is_whole });
 
@@ -20,7 +21,9 @@ impl Saved for Record {
         for number in [main, sub, self.create_revision(), self.version(), self.lease()] {
             number.save(to);
         }
-        to.value(self.unverified_value(), self.has_large_value());
+        // A sum must not read large values.
+        let is_large = self.has_large_value();
+        to.value(if is_large { self.unverified_value() } else { self.value() }, is_large);
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
         let key = from.bytes()?;
@@ -36,7 +39,7 @@ impl Saved for Record {
 /// The history by key follows from that by revision.
 impl Saved for Keyspace {
     fn save(&self, to: &mut Writer<'_>) {
-        let Keyspace { history, log, revision, compacted, bytes, compactions, bugs } = self;
+        let Keyspace { history, log, revision, compacted, bytes, index_bytes: _, compactions, bugs } = self;
         to.length_of("history", history.len());
         to.field("log", log);
         revision.save(to);
@@ -52,10 +55,11 @@ impl Saved for Keyspace {
             revision: Saved::load(from)?,
             compacted: Saved::load(from)?,
             bytes: Saved::load(from)?,
+            index_bytes: 0,
             compactions: Saved::load(from)?,
             bugs: Saved::load(from)?,
         };
-        keyspace.build_history();
+        keyspace.complete_from_log();
         Ok(keyspace)
     }
 }

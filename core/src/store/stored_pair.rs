@@ -10,8 +10,6 @@ pub struct StoredPair<'a> {
     pub mod_revision: i64,
     pub version: i64,
     pub value: &'a [u8],
-    /// The offset of `value` in the row.
-    pub value_at: usize,
     pub lease: i64,
 }
 
@@ -31,17 +29,8 @@ impl<'a> StoredPair<'a> {
         let mod_revision = number(&mut rest, 3)?;
         let version = number(&mut rest, 4)?;
         let value = bytes(&mut rest, 5)?;
-        let value_at = row.len() - rest.len() - value.len();
         let lease = number(&mut rest, 6)?;
-        rest.is_empty().then_some(StoredPair {
-            key,
-            create_revision,
-            mod_revision,
-            version,
-            value,
-            value_at,
-            lease,
-        })
+        rest.is_empty().then_some(StoredPair { key, create_revision, mod_revision, version, value, lease })
     }
 }
 
@@ -86,9 +75,6 @@ mod tests {
 
     fn decoded(row: &[u8]) -> Option<KeyValue> {
         let pair = StoredPair::decode(row).ok()?;
-        if !pair.value.is_empty() {
-            assert_eq!(row.get(pair.value_at..pair.value_at + pair.value.len()), Some(pair.value));
-        }
         Some(KeyValue {
             key: pair.key.to_vec().into(),
             create_revision: pair.create_revision,

@@ -1,9 +1,5 @@
 //! The only writer of the keyspace.
-use super::{
-    Change, Keyspace, Record,
-    record::{LARGE, Meta},
-    relocate::Relocation,
-};
+use super::{Change, Keyspace, Record, head::Meta, record::LARGE, relocate::Relocation};
 use crate::{KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -13,8 +9,9 @@ use bytes::Bytes;
 pub struct Store {
     pub(super) keyspace: Keyspace,
     pub(super) scratch: Vec<u8>,
-    /// Large values that the newest checkpoint holds and that are still elsewhere.
-    pub(super) relocation: Option<Relocation>,
+    /// Values that the newest checkpoint or spill file holds and that are still elsewhere.
+    pub(super) to_checkpoint: Option<Relocation>,
+    pub(super) to_spill: Option<Relocation>,
     /// The length of the log entry being applied: its values are slices of it. 0 if each has a buffer of its own.
     pub(crate) entry_bytes: usize,
     pub(crate) bugs: SeededBugs,
@@ -116,11 +113,7 @@ impl Write<'_> {
         let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
         let own = is_small_part.then(|| Bytes::copy_from_slice(value));
         let value = own.as_ref().unwrap_or(value);
-        // A put that keeps the value shares it, and so its checksum.
-        let record = match replaced.as_ref().and_then(|kept| kept.mapped_sum(value)) {
-            Some(sum) => Record::with_large(meta, key, value.clone(), Some(sum), scratch),
-            None => Record::new(meta, key, value, scratch),
-        };
+        let record = Record::new(meta, key, value, scratch);
         keyspace.revision = self.main;
         keyspace.add(record.clone());
         // Events tell of the pair before the revision, not of one that this revision made itself.

@@ -102,12 +102,7 @@ impl Alone {
 
     fn done(&mut self, bytes: u64) -> u64 {
         let (log_position, _) = self.asked.pop().expect("a checkpoint was asked for");
-        self.turn(vec![Input::CheckpointDone {
-            index: log_position.index,
-            bytes,
-            image: None,
-            large_values: Vec::new(),
-        }]);
+        self.turn(vec![Input::CheckpointDone { index: log_position.index, bytes, cold: None }]);
         log_position.index
     }
 

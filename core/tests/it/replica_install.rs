@@ -205,12 +205,7 @@ impl Actor {
                 Effect::WriteCheckpoint { view, log_position } => {
                     let index = log_position.index;
                     self.kept.insert(index, (*view, *log_position));
-                    done.push(Input::CheckpointDone {
-                        index,
-                        bytes: 4096,
-                        image: None,
-                        large_values: Vec::new(),
-                    });
+                    done.push(Input::CheckpointDone { index, bytes: 4096, cold: None });
                 }
                 Effect::Forget { checkpoints_below, log_upto } => {
                     self.forgotten.push((checkpoints_below, log_upto));
@@ -222,7 +217,11 @@ impl Actor {
                 Effect::Publish(update) => self.jumps += u64::from(update.is_jump),
                 Effect::Reply { ticket, outcome } => self.outcomes.push((ticket, outcome)),
                 Effect::Note(note) => self.notes.push(note.to_string()),
-                Effect::Tokens(_) | Effect::Peers { .. } | Effect::Expelled | Effect::Released => {}
+                Effect::Spill { .. }
+                | Effect::Tokens(_)
+                | Effect::Peers { .. }
+                | Effect::Expelled
+                | Effect::Released => {}
                 Effect::Halt { why } => panic!("{why}"),
             }
         }

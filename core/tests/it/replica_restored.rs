@@ -64,12 +64,7 @@ impl Leader {
             match effect {
                 Effect::Persist { upto, .. } => done.push(Input::Persisted { upto }),
                 Effect::WriteCheckpoint { log_position, .. } => {
-                    done.push(Input::CheckpointDone {
-                        index: log_position.index,
-                        bytes: 4096,
-                        image: None,
-                        large_values: Vec::new(),
-                    });
+                    done.push(Input::CheckpointDone { index: log_position.index, bytes: 4096, cold: None });
                 }
                 Effect::SendCheckpoint { to, message } => {
                     let index = message.snapshot.expect("a snapshot").metadata.index;

@@ -104,7 +104,7 @@ impl<R: Runtime> Node<R> {
         &self,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         self.read_point().await?;
         let AuthenticateRequest { name, password } = request;
         // The rest of a long password would only take memory while the request waits for its hash.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 impl<R: Runtime> Node<R> {
     pub async fn member_list(&self, request: MemberListRequest) -> Result<MemberListResponse, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         self.require_known().await?;
         if request.linearizable {
             self.read_point().await?;

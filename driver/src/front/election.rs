@@ -38,7 +38,7 @@ impl<R: Runtime> Node<R> {
 
     /// The current leader's key and value.
     pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         let mut found = LocalClient::new(self).range(first_created(&prefix(&request.name))).await?;
         let kv = found.kvs.pop().ok_or(ClientError::ElectionNoLeader)?;
         Ok(LeaderResponse { header: found.header, kv: Some(kv) })
@@ -54,7 +54,7 @@ impl<R: Runtime> Node<R> {
 
     /// Streams each new leader and each change of its value.
     pub fn observe(&self, request: LeaderRequest) -> Result<Observation<R>, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         Ok(Observation {
             client: LocalClient::new(self),
             prefix: prefix(&request.name),

@@ -5,10 +5,10 @@
 use super::answer;
 use crate::{Node, Runtime, Step};
 use detcd_core::{
-    ClientError, StateUpdate,
+    ClientError, SeededBug, StateUpdate,
     auth::Principal,
     command::check,
-    query::{self, EncodedRange, Pieces, RangeAnswer},
+    query::{self, EncodedRange, Pieces, RangeAnswer, cost},
     quota,
     state::Tally,
 };
@@ -18,6 +18,9 @@ use detcd_proto::etcdserverpb::{
     RangeStreamResponse, TxnRequest, TxnResponse, alarm_request::AlarmAction,
 };
 use std::sync::Arc;
+
+/// Without a memory limit, an answer of so many slices is not worth a second walk to learn its length.
+const HELD_SLICES: usize = 8;
 
 /// The rest of a streamed range.
 pub struct RangePieces<R: Runtime> {
@@ -43,16 +46,27 @@ fn is_large(request: &RangeRequest, pairs: usize) -> bool {
     !is_short && !request.count_only && query::divisible(request).is_ok()
 }
 
-/// Reads slice by slice. The result equals that of one read.
-async fn gather<R: Runtime, A: RangeAnswer>(rt: &R, mut slices: Pieces) -> A {
+/// Reads slice by slice. The result equals that of one read. An encoded answer that has more than `held` bytes leaves the
+/// rest to be read while it is sent.
+async fn gather<R: Runtime, A: RangeAnswer>(rt: &R, mut slices: Pieces, held: usize) -> A {
     let mut whole = A::default();
-    while !slices.is_done() {
+    loop {
         whole.add_piece(&mut slices);
-        if !slices.is_done() {
-            rt.yield_now().await;
+        if slices.is_done() {
+            return whole;
+        }
+        rt.yield_now().await;
+        if let Some(encoded) = whole.as_encoded().filter(|encoded| encoded.encoded_len() >= held) {
+            let mut measured = slices.clone();
+            let mut len = measured.measure_next();
+            while !measured.is_done() {
+                rt.yield_now().await;
+                len += measured.measure_next();
+            }
+            encoded.end_with(slices, len);
+            return whole;
         }
     }
-    whole
 }
 
 impl<R: Runtime> Node<R> {
@@ -67,7 +81,7 @@ impl<R: Runtime> Node<R> {
 
     async fn answer_range<A: RangeAnswer>(&self, request: RangeRequest) -> Result<A, ClientError> {
         if !request.serializable {
-            self.require_non_learner()?;
+            self.require_reader()?;
         }
         check::range(&request)?;
         let asked = self.0.rt.now();
@@ -83,9 +97,16 @@ impl<R: Runtime> Node<R> {
         update.view.auth.permit_current(&who)?;
         let begun = self.0.rt.now();
         let limits = &self.config().limits;
-        let answer = if is_large(&request, limits.range_slice_pairs) {
+        // Short ranges can have long values.
+        let is_limited = self.config().memory.is_some();
+        let is_sliced = is_large(&request, if is_limited { 1 } else { limits.range_slice_pairs });
+        let is_streamed = is_sliced && A::default().as_encoded().is_some();
+        let cost = |keyspace: &_| if is_streamed { 0 } else { cost::of_range(keyspace, &request) };
+        let _reserved = self.reserve(cost)?;
+        let answer = if is_sliced {
+            let held = limits.range_slice_bytes * if is_limited { 1 } else { HELD_SLICES };
             match Pieces::new(&update.view, request, limits.range_slice_pairs, limits.range_slice_bytes) {
-                Ok(pieces) => Ok(Box::pin(gather(&self.0.rt, pieces)).await),
+                Ok(pieces) => Ok(Box::pin(gather(&self.0.rt, pieces, held)).await),
                 Err(error) => Err(error),
             }
         } else {
@@ -102,12 +123,15 @@ impl<R: Runtime> Node<R> {
 
     /// A range in pieces of about the maximum request size, all from the same revision.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangePieces<R>, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         check::range(&request)?;
         query::streamable(&request)?;
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, &request)?;
         update.view.auth.permit_current(&who)?;
+        let is_whole = query::divisible(&request).is_err();
+        let _reserved =
+            self.reserve(|keyspace| if is_whole { cost::of_range(keyspace, &request) } else { 0 })?;
         let (pairs, bytes) = (self.config().limits.range_first_pairs, self.config().max_request_bytes);
         let pieces = Pieces::new(&update.view, request, pairs, bytes)?;
         Ok(RangePieces { node: self.clone(), update, pieces })
@@ -126,15 +150,18 @@ impl<R: Runtime> Node<R> {
     ) -> Result<DeleteRangeResponse, ClientError> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
+        let _reserved = self.reserve(|keyspace| cost::of_delete(keyspace, &request))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         answer!(self.propose(request).await, DeleteRange)
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
-        self.require_non_learner()?;
+        let is_read_only = check::is_read_only(&request);
+        if is_read_only { self.require_reader() } else { self.require_non_learner() }?;
         self.check_quota(quota::txn_cost(&request)).await?;
         check::txn(&request, self.config().max_txn_ops)?;
-        if check::is_read_only(&request) {
+        let _reserved = self.reserve(|keyspace| cost::of_txn(keyspace, &request))?;
+        if is_read_only {
             let (who, update) = self.state_for_read(check::is_serializable(&request)).await?;
             let begun = self.0.rt.now();
             let auth = &update.view.auth;
@@ -167,7 +194,9 @@ impl<R: Runtime> Node<R> {
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let is_current =
             || !self.0.stopping.is_open() && self.latest().is_linearizable_alone(self.config().me.id);
-        if !serializable && !is_current() {
+        let is_careless =
+            self.config().bugs.has(SeededBug::LearnerReadsLocally) && self.latest().raft_status.is_learner;
+        if !serializable && !is_current() && !is_careless {
             self.read_point().await?;
         }
         self.principal().await
@@ -177,10 +206,14 @@ impl<R: Runtime> Node<R> {
     pub(crate) async fn check_quota(&self, cost: i64) -> Result<(), ClientError> {
         let update = self.latest();
         let view = &update.view;
-        if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
-            return Ok(());
-        }
         let (member_id, alarm) = (self.config().me.id.0, AlarmType::Nospace.into());
+        if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
+            // The core raises the alarm for the memory. The entry would be rejected, and take memory until then.
+            let is_full = cost > 0
+                && self.config().memory.is_some_and(|budget| budget.is_index_full(&view.keyspace))
+                && view.alarms.contains(&AlarmMember { member_id, alarm });
+            return if is_full { Err(ClientError::NoSpace) } else { Ok(()) };
+        }
         if view.alarms.contains(&AlarmMember { member_id, alarm }) {
             // The alarm is active. Another proposal would only take space in the log.
             return Err(ClientError::NoSpace);

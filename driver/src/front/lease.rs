@@ -56,7 +56,7 @@ impl<R: Runtime> Node<R> {
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         self.require_known().await?;
         if request.keys {
             // Check permissions before the leader answers, so that an error does not reveal whether the lease exists.
@@ -81,7 +81,7 @@ impl<R: Runtime> Node<R> {
 
     /// The leader lists the leases by expiry, other members by id.
     pub async fn lease_leases(&self) -> Result<LeaseLeasesResponse, ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         let counted = match self.latest().raft_status.leader {
             Some(leader) if leader == self.config().me.id => {
                 self.0.pending.ask(|ticket| Input::Leases { ticket }).await

@@ -54,6 +54,11 @@ impl<R: Runtime> Node<R> {
         if self.latest().raft_status.is_learner { Err(ClientError::NotSupportedForLearner) } else { Ok(()) }
     }
 
+    /// Like [`Node::require_non_learner`], for the calls that a learner serves with the gate `LearnerReads`.
+    pub(crate) fn require_reader(&self) -> Result<(), ClientError> {
+        if self.config().learner_reads { Ok(()) } else { self.require_non_learner() }
+    }
+
     /// Fails if this member knows no leader. Calls with the metadata `hasleader` ask for that.
     pub fn require_leader(&self) -> Result<(), ClientError> {
         match self.latest().raft_status.leader {

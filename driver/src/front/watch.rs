@@ -77,7 +77,7 @@ const OVERHEAD_BYTES: usize = 512 * 1024;
 impl<R: Runtime> Node<R> {
     /// Opens a watch stream. With `require_leader`, it ends when no leader has been known for some time.
     pub fn watch(&self, require_leader: bool) -> Result<(WatchRequests<R>, WatchReplies), ClientError> {
-        self.require_non_learner()?;
+        self.require_reader()?;
         if require_leader {
             self.require_leader()?;
         }

@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Input, Line, SeededBugs, View,
+    Input, Line, View,
     checkpoint::{LogPosition, snap},
     replica::Restored,
 };
@@ -27,7 +27,6 @@ pub struct Installer<R: Runtime> {
     pub received_snapshots: ReceivedSnapshots,
     /// Names and syncs the files.
     pub writer: CheckpointWriter<R>,
-    pub bugs: SeededBugs,
 }
 
 impl<R: Runtime> Installer<R> {
@@ -105,10 +104,7 @@ impl<R: Runtime> Installer<R> {
     async fn load(&self, number: u64, received: &ReceivedSnapshot) -> Result<(View, LogPosition), String> {
         let (name, sums) = (temporary_path(number), received.sums.clone());
         let loaded = async {
-            Image::open(&self.rt, &self.writer.mapped, &name, sums)
-                .await?
-                .load(received.bytes, &self.writer.limits, self.bugs)
-                .await
+            Image::open(&self.rt, &name, sums).await?.load(received.bytes, &self.writer.config).await
         };
         let loaded = loaded.await.map_err(|why| why.to_string())?;
         Ok((loaded.view, loaded.log_position))
@@ -125,7 +121,6 @@ impl<R: Runtime> Installer<R> {
         let disk = self.rt.disk();
         let (from, to) = (temporary_path(number), files::image(log_position.index));
         disk.rename(&from, &to).await?;
-        self.writer.mapped.renamed(&from, &to);
         self.writer.save(&files::sums(log_position.index), Bytes::from(received.sums.encode())).await?;
         let small = snap::encode(&snap::message(view, log_position));
         self.writer.save(&files::snap(log_position.term, log_position.index), Bytes::from(small)).await?;

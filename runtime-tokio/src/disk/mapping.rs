@@ -22,9 +22,9 @@ use std::{
     thread,
 };
 
-/// Maximum number of files that are mapped at once. A reader of an old state can keep one mapped. Without a free slot, the
-/// values of a new checkpoint stay where they are.
-const FILES_MAX: usize = 256;
+/// Maximum number of mappings. A reader of an old state can keep some, and a start has one for each segment of the log.
+/// Without a free slot, values stay where they are.
+const FILES_MAX: usize = 1024;
 /// Time for logging a fault, in seconds. The stopped thread may hold a lock that logging needs.
 const LOG_TIMEOUT: u32 = 10;
 /// Network file systems, by the numbers of `statfs(2)`: AFS, Ceph, CIFS, Coda, FUSE, NFS, SMB, SMB 2, 9P. Their files can
@@ -82,8 +82,13 @@ impl Drop for Mapping {
         // The slot is cleared first: other memory can get the addresses as soon as they are free.
         SLOTS[self.slot].end.store(0, Ordering::Release);
         paths()[self.slot] = None;
+        let (address, len) = (self.address.expose_provenance(), self.len);
         // SAFETY: no reference to the memory is left.
-        unsafe { libc::munmap(self.address.cast_mut().cast(), self.len) };
+        let unmap = move || unsafe { libc::munmap(ptr::with_exposed_provenance_mut(address), len) };
+        // That takes long for a large file, and longer if it frees the space of a removed one. The caller may be the core.
+        if thread::Builder::new().name("unmap".to_string()).spawn(unmap).is_err() {
+            unmap();
+        }
     }
 }
 
@@ -95,12 +100,17 @@ fn paths() -> MutexGuard<'static, [Option<PathBuf>; FILES_MAX]> {
 ///
 /// Errors: `Unsupported` for a file that is better read into memory; errors of the system.
 pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
+    map_with(file, path, libc::MADV_NORMAL)
+}
+
+/// Like [`map`], with this advice on the order of reads.
+pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported)?;
-    if len == 0 {
-        return Ok(Bytes::new());
-    }
     if is_remote(file)? {
         return Err(io::ErrorKind::Unsupported.into());
+    }
+    if len == 0 {
+        return Ok(Bytes::new());
     }
     let mut paths = paths();
     let slot = paths.iter().position(Option::is_none).ok_or(io::ErrorKind::Unsupported)?;
@@ -111,6 +121,8 @@ pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
     if address == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
+    // SAFETY: the addresses are mapped, and this advice changes no content. The mapping works without it, too.
+    unsafe { libc::madvise(address, len, advice) };
     paths[slot] = Some(path.to_path_buf());
     SLOTS[slot].start.store(address.addr(), Ordering::Release);
     SLOTS[slot].end.store(address.addr() + len, Ordering::Release);
@@ -162,9 +174,9 @@ fn handle_faults() -> io::Result<()> {
 }
 
 fn report(mut faults: PipeReader) {
-    let mut slot = [0];
+    let mut slot = [0; 2];
     if faults.read_exact(&mut slot).is_ok() {
-        let path = paths()[usize::from(slot[0])].take().unwrap_or_default();
+        let path = paths()[usize::from(u16::from_ne_bytes(slot))].take().unwrap_or_default();
         fatal(&Fault(format!("reading {}: a part of the file is gone or cannot be read", path.display())));
     }
 }
@@ -182,10 +194,10 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
         // SAFETY: the arguments are the kernel's.
         return unsafe { forward(&handler.previous, signal, info, context) };
     };
-    let slot = slot as u8;
+    let slot = slot as u16;
     // SAFETY: signal handlers may call these functions, and the pipe is never closed.
     unsafe {
-        libc::write(handler.faults.as_raw_fd(), (&raw const slot).cast(), 1);
+        libc::write(handler.faults.as_raw_fd(), (&raw const slot).cast(), size_of::<u16>());
         let mut left = LOG_TIMEOUT;
         while left > 0 {
             // Another signal can end the sleep early.

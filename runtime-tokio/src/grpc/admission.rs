@@ -14,6 +14,19 @@ const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 const LEARNER_CALLS: [&str; 3] =
     ["/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot"];
 
+/// With the gate `LearnerReads` it serves these, too. It refuses a transaction that writes.
+const READER_CALLS: [&str; 9] = [
+    "/etcdserverpb.KV/RangeStream",
+    "/etcdserverpb.KV/Txn",
+    "/etcdserverpb.Watch/Watch",
+    "/etcdserverpb.Lease/LeaseTimeToLive",
+    "/etcdserverpb.Lease/LeaseLeases",
+    "/etcdserverpb.Cluster/MemberList",
+    "/etcdserverpb.Auth/Authenticate",
+    "/v3electionpb.Election/Leader",
+    "/v3electionpb.Election/Observe",
+];
+
 /// Rejects calls that a learner cannot serve, and returns the API version that the client sent. `path`: service and
 /// method.
 pub fn check<'a>(
@@ -21,7 +34,9 @@ pub fn check<'a>(
     path: &str,
     headers: &'a HeaderMap,
 ) -> Result<Option<&'a str>, ClientError> {
-    if node.latest().raft_status.is_learner && !LEARNER_CALLS.contains(&path) {
+    let is_served =
+        || LEARNER_CALLS.contains(&path) || node.config().learner_reads && READER_CALLS.contains(&path);
+    if node.latest().raft_status.is_learner && !is_served() {
         return Err(ClientError::NotSupportedForLearner);
     }
     let Some(version) = headers.get(CLIENT_API_VERSION) else { return Ok(None) };

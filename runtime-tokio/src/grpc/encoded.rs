@@ -1,16 +1,17 @@
 //! Responses that a handler has encoded itself. tonic's codec would copy each message into a buffer of its own.
 use super::frames::{HEAD, set_head};
 use bytes::Bytes;
-use detcd_core::query::EncodedRange;
+use detcd_core::query::{self, EncodedRange};
 use detcd_proto::{Message as _, etcdserverpb::RangeResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use hyper::body::Frame;
 use std::{
     convert::Infallible,
+    iter::Chain,
+    option,
     pin::Pin,
     sync::LazyLock,
     task::{Context, Poll},
-    vec,
 };
 use tonic::{Status, body::Body, metadata::GRPC_CONTENT_TYPE};
 
@@ -41,18 +42,17 @@ pub fn ok() -> HeaderMap {
 /// The body of a response to a range whose key-value pairs are already encoded.
 pub fn range(mut answer: EncodedRange) -> Result<Body, Status> {
     let header = RangeResponse { header: answer.header.take(), ..RangeResponse::default() };
+    let len = answer.encoded_len();
     let mut chunks = answer.into_chunks();
-    let len = chunks.iter().map(Bytes::len).sum();
     let copied = if len <= SMALL_BYTES { len } else { 0 };
     let mut begin = Vec::with_capacity(HEAD + header.encoded_len() + copied);
     begin.resize(HEAD, 0);
     header.encode(&mut begin).expect("a vector grows");
     set_head(&mut begin, 0, len)?;
     if copied > 0 {
-        chunks.drain(..).for_each(|chunk| begin.extend_from_slice(&chunk));
+        chunks.by_ref().for_each(|chunk| begin.extend_from_slice(&chunk));
     }
-    chunks.insert(0, begin.into());
-    Ok(Body::new(Chunks { chunks: chunks.into_iter(), ended: false }))
+    Ok(Body::new(Chunks { chunks: Some(begin.into()).into_iter().chain(chunks), ended: false }))
 }
 
 /// Shorter responses are sent as one chunk.
@@ -60,7 +60,7 @@ const SMALL_BYTES: usize = 4096;
 
 /// One message in several chunks, then the trailers.
 struct Chunks {
-    chunks: vec::IntoIter<Bytes>,
+    chunks: Chain<option::IntoIter<Bytes>, query::Chunks>,
     ended: bool,
 }
 

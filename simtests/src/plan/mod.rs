@@ -11,6 +11,7 @@ pub mod faults;
 pub mod keys;
 mod limits;
 pub mod membership;
+pub mod memory;
 pub mod mix;
 pub mod origin;
 pub(crate) mod parts;

@@ -1,7 +1,7 @@
 //! The parts of a plan that a run can do without, and the search for those that a failure needs.
 use super::{
     Plan, UNBOUNDED_BYTES, archive::StoreFaults, auto_compaction::AutoCompaction, burst::Burst,
-    faults::FinalFault, settings::COMPACTION_BATCH,
+    faults::FinalFault, memory::Memory, settings::COMPACTION_BATCH,
 };
 use detcd_core::{Limits, Span};
 use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 25] = [
+pub const SETTINGS: [Setting; 28] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -85,6 +85,9 @@ pub const SETTINGS: [Setting; 25] = [
     setting("a store that is slow or fails", |plan| {
         plan.archive.iter_mut().for_each(|archive| archive.store = StoreFaults::NONE);
     }),
+    setting("small values that leave the heap", |plan| plan.settings.memory = Memory::default()),
+    setting("a memory limit", |plan| plan.settings.memory.budget = None),
+    setting("learners that serve reads", |plan| plan.settings.learner_reads = false),
 ];
 
 /// Everything that can be left out of a plan.

@@ -28,10 +28,12 @@ pub enum Profile {
     Values,
     /// The plans of `All`, each with an archive.
     Archive,
+    /// Three voters, and two learners that serve reads, with the faults and areas of `All`.
+    Learners,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 12] = [
+    pub const ALL: [Profile; 13] = [
         Profile::All,
         Profile::Swarm,
         Profile::Quick,
@@ -44,19 +46,25 @@ impl Profile {
         Profile::Restore,
         Profile::Values,
         Profile::Archive,
+        Profile::Learners,
     ];
 
     /// The version of the meaning of seeds, which tokens name. The default profile has its own, so that it can gain
     /// faults while released tokens stay valid. Raise it whenever its plans are drawn in another way.
     pub const fn version(self) -> u32 {
-        const OF_ALL: u32 = 8;
+        const OF_ALL: u32 = 9;
         const RELEASED: u32 = 7;
-        if matches!(self, Profile::All | Profile::Archive) { OF_ALL } else { RELEASED }
+        if self.has_all_faults() { OF_ALL } else { RELEASED }
+    }
+
+    /// Whether plans get the faults, clients and checks that only the default profile and its variants have.
+    pub const fn has_all_faults(self) -> bool {
+        matches!(self, Profile::All | Profile::Archive | Profile::Learners)
     }
 
     /// Whether seeds keep the plans that they had in the first release.
     pub const fn keeps_meaning(self) -> bool {
-        !matches!(self, Profile::All | Profile::Space | Profile::Restore | Profile::Values | Profile::Archive)
+        !self.has_all_faults() && !matches!(self, Profile::Space | Profile::Restore | Profile::Values)
     }
 
     pub const fn name(self) -> &'static str {
@@ -73,6 +81,7 @@ impl Profile {
             Profile::Restore => "restore",
             Profile::Values => "values",
             Profile::Archive => "archive",
+            Profile::Learners => "learners",
         }
     }
 
@@ -92,6 +101,7 @@ impl Profile {
             }
             Profile::Values => "large values, which move to checkpoints during compactions, and short logs",
             Profile::Archive => "the plans of `all`, each with an archive on a store that fails",
+            Profile::Learners => "three voters, and two learners that serve reads and watches",
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The settings of the members, and the configuration that follows from them.
-use super::{auto_compaction::AutoCompaction, limits};
+use super::{auto_compaction::AutoCompaction, limits, memory::Memory};
 use detcd_core::{ClusterId, Config, Limits, Member, MemberId, SeededBugs, Span};
 use detcd_runtime_sim::{Slot, founder};
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,12 @@ pub struct Settings {
     /// Maximum number of learners.
     #[serde(default = "two")]
     pub learners_max: usize,
-    /// The number of large values that become a part of a checkpoint in one turn.
+    /// Learners serve reads and watches.
+    #[serde(default)]
+    pub learner_reads: bool,
+    #[serde(default)]
+    pub memory: Memory,
+    /// The records that are visited in one turn while values move to a file.
     #[serde(default = "relocation_batch")]
     pub relocation_batch: usize,
     /// Replicated entries beyond this size leave the memory.
@@ -160,9 +165,12 @@ impl fmt::Display for Settings {
         if (self.relocation_batch, self.log_memory_bytes) != (RELOCATION_BATCH, LOG_MEMORY_BYTES) {
             write!(
                 f,
-                ", {} large values move to a checkpoint at once, {} bytes of entries stay in memory",
+                ", {} records are visited at once while values move to a file, {} bytes of entries stay in memory",
                 self.relocation_batch, self.log_memory_bytes
             )?;
+        }
+        if self.memory != Memory::default() {
+            write!(f, ", {}", self.memory)?;
         }
         if self.compaction_batch != COMPACTION_BATCH {
             let pause = self.compaction_pause.as_millis();
@@ -176,6 +184,9 @@ impl fmt::Display for Settings {
             write!(f, ", {} machines that may join, {strict} a look at the quorum", self.spares)?;
             if self.learners_max != two() {
                 write!(f, ", learners up to {}", self.learners_max)?;
+            }
+            if self.learner_reads {
+                write!(f, ", learners serve reads")?;
             }
         }
         Ok(())
@@ -231,6 +242,9 @@ impl Settings {
             bugs: self.bugs,
             strict_reconfig_check: self.strict_reconfig,
             max_learners: self.learners_max,
+            learner_reads: self.learner_reads,
+            cold_from_bytes: Some(self.memory.cold_from_bytes),
+            memory: self.memory.budget(),
             relocation_batch: self.relocation_batch,
             log_memory_bytes: self.log_memory_bytes,
             compaction_batch: self.compaction_batch,

@@ -1,6 +1,6 @@
 //! Tokens: a run in one word.
 //!
-//! `9c1f-all-m8` is seed 0x9c1f, profile all, engine `m` (member), version 8 of the meaning of seeds. A token of
+//! `9c1f-all-m9` is seed 0x9c1f, profile all, engine `m` (member), version 9 of the meaning of seeds. A token of
 //! another version is rejected, since the seed would give another run.
 use crate::plan::{branch::Branches, profile::Profile};
 use clap::ValueEnum;
@@ -93,7 +93,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Token, String> {
         let shape =
-            || format!("{text} is no token: one looks like 9c1f-all-m8 (seed, profile, engine and version)");
+            || format!("{text} is no token: one looks like 9c1f-all-m9 (seed, profile, engine and version)");
         let (text, branches) = match text.split_once('@') {
             Some((text, branches)) => (text, branches.parse()?),
             None => (text, Branches::NONE),

@@ -268,6 +268,8 @@ impl Events {
                 | Input::Admin { ticket, .. } => self.ask(at, member, *ticket, input),
                 Input::Expelled { .. }
                 | Input::DiskFull
+                | Input::Spilled { .. }
+                | Input::MemoryTight { .. }
                 | Input::CheckpointDone { .. }
                 | Input::CheckpointFailed { .. }
                 | Input::CheckpointSent { .. }
@@ -299,6 +301,7 @@ impl Events {
                 | Effect::StageCheckpoint { .. }
                 | Effect::DropCheckpoint { .. }
                 | Effect::Expelled
+                | Effect::Spill { .. }
                 | Effect::Released => {
                     if let Some(text) = show::effect(effect) {
                         self.note(at, member, format!("Info {text}"));

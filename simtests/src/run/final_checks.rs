@@ -22,7 +22,7 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 17] = [
+const CHECKS: [Check; 18] = [
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
     |run| Box::pin(members_can_change(run)),
@@ -39,6 +39,7 @@ const CHECKS: [Check; 17] = [
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
     |run| Box::pin(archive_restores(run)),
+    |run| Box::pin(learners_serve(run)),
     // Last, because it ends the watchers and steps the clocks.
     |run| Box::pin(nothing_leaks(run)),
 ];
@@ -314,6 +315,26 @@ async fn archive_restores(run: &FinalChecks<'_>) -> Option<Finding> {
         archive::CHECKER,
         late.or_else(|| check.judge(&run.cluster, &run.model_comparison, log.as_ref()).err()),
     )
+}
+
+/// A learner that serves reads must notice that it is cut off, and answer a linearizable read when it is back.
+async fn learners_serve(run: &FinalChecks<'_>) -> Option<Finding> {
+    let cluster = &run.cluster;
+    let learners = checkers::learners::serving(cluster);
+    if let Some(text) = checkers::learners::notice_silence(cluster).await {
+        return Some(("learner", text));
+    }
+    for learner in learners {
+        let number = run.plan.clients + learner as u32;
+        let mut client = run.final_client(number, learner, 1000 + learner as u64, run.timeout_ns);
+        let deadline = cluster.handle().now() + 4 * run.timeout_ns + 9_000_000_000;
+        let is_answered = client.retry_until(Request::Range(Workload::all_keys()), deadline).await;
+        // A membership change may have been in flight.
+        if !is_answered && cluster.living().contains(&learner) && !cluster.has_violation() {
+            return Some(("learner", format!("the learner m{} does not answer a read", learner + 1)));
+        }
+    }
+    None
 }
 
 async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {

@@ -264,7 +264,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
         Some(0)
     );
     let tale = fs::read_to_string(folder.file("corpus/tale.txt")).unwrap();
-    let wanted = format!("# Once upon a time\n# there was a bug.\n7-all-m8\n2-quick-m7\n# A bird.\n{name}\n");
+    let wanted = format!("# Once upon a time\n# there was a bug.\n7-all-m9\n2-quick-m7\n# A bird.\n{name}\n");
     assert_eq!(tale, wanted);
 
     let run = corpus(&["run", "--jobs", "1"]);
@@ -273,7 +273,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     assert!(said.starts_with("FAIL canary seed=0x9") && said.contains("2 of 3 runs"), "{said}");
     assert!(text(&run.stderr).contains("tale.txt:6: "), "{}", text(&run.stderr));
 
-    fs::write(folder.file("corpus/tale.txt"), "# Old and new.\n7-all-m8\n8-swarm-m0\n").unwrap();
+    fs::write(folder.file("corpus/tale.txt"), "# Old and new.\n7-all-m9\n8-swarm-m0\n").unwrap();
     fs::write(folder.file("corpus/old.txt"), "# Only old.\n9-swarm-m0\n").unwrap();
     let run = corpus(&["run", "--jobs", "1"]);
     assert_eq!(run.status.code(), Some(0), "{}", text(&run.stdout));
@@ -283,7 +283,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     let prune = text(&corpus(&["prune"]).stdout);
     assert!(prune.contains("8-swarm-m0") && prune.contains("9-swarm-m0"), "{prune}");
     assert!(prune.contains("2 of 3 runs dropped"), "{prune}");
-    assert_eq!(fs::read_to_string(folder.file("corpus/tale.txt")).unwrap(), "# Old and new.\n7-all-m8\n");
+    assert_eq!(fs::read_to_string(folder.file("corpus/tale.txt")).unwrap(), "# Old and new.\n7-all-m9\n");
     assert!(!fs::exists(folder.file("corpus/old.txt")).unwrap());
     assert_eq!(corpus(&["run", "7", "8"]).status.code(), Some(0));
 }

@@ -22,10 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Time between two looks for Ctrl-C while a response is awaited.
 const STOP_INTERVAL: Duration = Duration::from_millis(200);
 /// Both servers give unused memory back to the system within this time.
-const RETURN_TIME: Duration = Duration::from_secs(15);
+const RETURN_TIME: Duration = Duration::from_secs(25);
 /// A server that needs less than this share of a core is idle.
 const IDLE_SHARE: f64 = 0.03;
 const IDLE_MAX: Duration = Duration::from_secs(60);
+const INITIAL: &str = "--initial-cluster=";
 
 pub struct Cluster {
     members: Vec<Member>,
@@ -96,42 +97,53 @@ impl Cluster {
         let initial = names.collect::<Vec<_>>().join(",");
         let mut members = Vec::new();
         for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let data = folder.join(format!("m{at}"));
-            let args = vec![
-                format!("--name=m{at}"),
-                format!("--data-dir={}", data.display()),
-                format!("--listen-client-urls=http://{client}"),
-                format!("--advertise-client-urls=http://{client}"),
-                format!("--listen-peer-urls=http://{peer}"),
-                format!("--initial-advertise-peer-urls=http://{peer}"),
-                format!("--initial-cluster={initial}"),
-                "--quota-backend-bytes=8589934592".to_owned(),
-                "--log-level=error".to_owned(),
-            ];
-            let log = folder.join(format!("m{at}.log"));
-            let own_flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
-            let process = spawn(etcd, args.iter().chain(&own_flags), variables, &log)?;
-            let (etcd, variables, client) = (etcd.to_owned(), variables.to_vec(), client.clone());
-            members.push(Member { process, etcd, args, own_flags, variables, log, data, client });
+            let flags = flags.iter().map(ToString::to_string).collect();
+            members.push(Member::new(etcd, folder, at, [client, peer], &initial, flags, variables)?);
         }
         let mut cluster = Cluster { members, stop: stop.clone() };
         cluster.wait_healthy()?;
         Ok(cluster)
     }
 
+    /// Adds a learner with the flags of the first member, and waits until it is healthy.
+    pub fn add_learner(&mut self) -> Result<(), String> {
+        let [client, peer] = <[String; 2]>::try_from(free_addresses(2)?).expect("as many as were asked for");
+        let (request, begun) =
+            (format!(r#"{{"peerURLs":["http://{peer}"],"isLearner":true}}"#), Instant::now());
+        // A cluster takes no member before the connections of the others have stood for a while.
+        while let Err(error) = self.call(self.leader()?, "cluster/member/add", &request) {
+            if begun.elapsed() > END_MAX {
+                return Err(error);
+            }
+            self.stop.sleep(STOP_INTERVAL)?;
+        }
+        let (first, at) = (&self.members[0], self.members.len());
+        let known =
+            self.members.last().and_then(|last| last.args.iter().find_map(|arg| arg.strip_prefix(INITIAL)));
+        let initial = format!("{},m{at}=http://{peer}", known.unwrap_or_default());
+        let flags = [&first.own_flags[..], &["--initial-cluster-state=existing".to_owned()]].concat();
+        let folder = first.data.parent().ok_or("a data directory is in no folder")?;
+        let learner =
+            Member::new(&first.etcd, folder, at, [&client, &peer], &initial, flags, &first.variables)?;
+        self.members.push(learner);
+        self.wait_healthy()
+    }
+
+    /// Fails if a member has ended.
+    pub fn check_running(&mut self) -> Result<(), String> {
+        self.members.iter_mut().try_for_each(Member::check_running)
+    }
+
     fn wait_healthy(&mut self) -> Result<(), String> {
         let begun = Instant::now();
         for member in &mut self.members {
-            let log = member.log.display();
             while !http(&self.stop, &member.client, "GET", "/health", "")
                 .is_ok_and(|body| body.contains("true"))
             {
                 self.stop.check()?;
-                if let Ok(Some(status)) = member.process.0.try_wait() {
-                    return Err(format!("a server ended with {status}: {}", last_line(&member.log)));
-                }
+                member.check_running()?;
                 if begun.elapsed() > START_MAX {
-                    return Err(format!("a server does not become healthy, see {log}"));
+                    return Err(format!("a server does not become healthy, see {}", member.log.display()));
                 }
                 std::thread::sleep(POLL_INTERVAL);
             }
@@ -264,14 +276,21 @@ impl Cluster {
         &self.members[0].data
     }
 
-    /// Waits until the servers have finished their work in the background.
+    /// Waits until the servers have finished their work in the background, and have returned the memory for it.
     pub fn settle(&self) -> Result<(), String> {
+        self.wait_idle()?;
+        self.stop.sleep(RETURN_TIME)?;
+        self.wait_idle()
+    }
+
+    /// Waits until the servers have finished their work in the background.
+    pub fn wait_idle(&self) -> Result<(), String> {
         let begun = Instant::now();
         let mut before = self.cpu_seconds()?;
         while begun.elapsed() < IDLE_MAX {
             self.stop.sleep(Duration::from_secs(1))?;
             let now = self.cpu_seconds()?;
-            if now - before < IDLE_SHARE && begun.elapsed() > RETURN_TIME {
+            if now - before < IDLE_SHARE {
                 break;
             }
             before = now;
@@ -303,6 +322,41 @@ impl Cluster {
 }
 
 impl Member {
+    /// Starts the member with this number on an empty data directory.
+    fn new(
+        etcd: &Path,
+        folder: &Path,
+        at: usize,
+        [client, peer]: [&str; 2],
+        initial: &str,
+        own_flags: Vec<String>,
+        variables: &[(String, String)],
+    ) -> Result<Member, String> {
+        let data = folder.join(format!("m{at}"));
+        let args = vec![
+            format!("--name=m{at}"),
+            format!("--data-dir={}", data.display()),
+            format!("--listen-client-urls=http://{client}"),
+            format!("--advertise-client-urls=http://{client}"),
+            format!("--listen-peer-urls=http://{peer}"),
+            format!("--initial-advertise-peer-urls=http://{peer}"),
+            format!("{INITIAL}{initial}"),
+            "--quota-backend-bytes=8589934592".to_owned(),
+            "--log-level=error".to_owned(),
+        ];
+        let log = folder.join(format!("m{at}.log"));
+        let process = spawn(etcd, args.iter().chain(&own_flags), variables, &log)?;
+        let (etcd, variables, client) = (etcd.to_owned(), variables.to_vec(), client.to_owned());
+        Ok(Member { process, etcd, args, own_flags, variables, log, data, client })
+    }
+
+    fn check_running(&mut self) -> Result<(), String> {
+        match self.process.0.try_wait() {
+            Ok(Some(status)) => Err(format!("a server ended with {status}: {}", last_line(&self.log))),
+            _ => Ok(()),
+        }
+    }
+
     fn start(&mut self) -> Result<(), String> {
         self.process =
             spawn(&self.etcd, self.args.iter().chain(&self.own_flags), &self.variables, &self.log)?;

@@ -48,13 +48,15 @@ impl Generator {
         self.end(self.begin(cluster, load)?)
     }
 
+    /// Puts the leader under a load, and measures the CPU time of all members.
     pub fn begin(&self, cluster: &Cluster, load: &str) -> Result<Process, String> {
-        let processes: Vec<String> = cluster.processes().iter().map(ToString::to_string).collect();
+        self.begin_at(cluster.leader()?, load, &cluster.processes())
+    }
+
+    pub fn begin_at(&self, address: &str, load: &str, processes: &[u32]) -> Result<Process, String> {
+        let processes: Vec<String> = processes.iter().map(ToString::to_string).collect();
         let mut command = Command::new(&self.program);
-        command
-            .arg(cluster.leader()?)
-            .args(load.split(' '))
-            .arg(format!("processes={}", processes.join(",")));
+        command.arg(address).args(load.split(' ')).arg(format!("processes={}", processes.join(",")));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Process::start(&mut command)
     }

@@ -1,5 +1,6 @@
 //! The measurements, by the servers and data that they share.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use super::table::{Group, Row, Table, Values};
 
 /// The load whose latency is measured while the server has other work.
 const BESIDE: &str = "put connections=10 clients=10";
+const BESIDE_1000: &str = "put connections=10 clients=1000";
 /// Small puts beside large ones.
 const SMALL: &str = "put connections=4 clients=4 pause-us=1000 keys=1000";
 /// Numbers of the keys with large values begin here, above those of the small puts.
@@ -17,6 +19,8 @@ const LARGE_FROM: u32 = 1_000_000;
 const LARGE_BYTES: u32 = 100 << 10;
 /// Maximum duration of a load that runs beside other work. It is stopped when that work ends.
 const WORK_MAX: &str = "seconds=600";
+/// The temporary files of a checkpoint begin like this, and a spill file does not.
+const DRAFT: &str = "tmp.0";
 /// Time under load before a server gets other work.
 const QUIET: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -28,6 +32,8 @@ pub struct Bench {
     pub folder: PathBuf,
     pub rounds: u32,
     pub is_quick: bool,
+    /// The control group below which memory limits are made.
+    pub control_group: Option<PathBuf>,
     pub stop: Stop,
     pub table: Table,
 }
@@ -36,16 +42,20 @@ impl Bench {
     /// Measures the selected rows of one group.
     pub fn measure(&mut self, group: Group, rows: &[&'static Row]) {
         let folder = self.folder.join(format!("{group:?}").to_lowercase());
-        let size = if group == Group::ThreeMembers { 3 } else { 1 };
-        let start =
-            |program: &Path, name: &str| Cluster::start(program, &folder.join(name), size, &self.stop);
-        let pair =
-            start(&self.programs[0], "ours").and_then(|ours| Ok([ours, start(&self.programs[1], "theirs")?]));
-        let result = pair.and_then(|mut pair| match group {
-            Group::Requests | Group::ThreeMembers => self.requests(&mut pair, rows),
-            Group::Keys => self.keys(&mut pair, rows),
-            Group::Values => self.values(&mut pair, rows),
-        });
+        let pair = |bench: &Bench, size| {
+            let start =
+                |at: usize, name| Cluster::start(&bench.programs[at], &folder.join(name), size, &bench.stop);
+            Ok::<_, String>([start(0, "ours")?, start(1, "theirs")?])
+        };
+        let result = match group {
+            Group::Requests => pair(self, 1).and_then(|mut pair| self.requests(&mut pair, rows)),
+            Group::ThreeMembers => pair(self, 3).and_then(|mut pair| self.requests(&mut pair, rows)),
+            Group::Keys => pair(self, 1).and_then(|mut pair| self.keys(&mut pair, rows)),
+            Group::Values => pair(self, 1).and_then(|mut pair| self.values(&mut pair, rows)),
+            Group::Learners => self.learners(&folder).and_then(|values| self.add_named(rows, values)),
+            Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
+            Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),
+        };
         if let Err(error) = result
             && self.stop.check().is_ok()
         {
@@ -63,6 +73,11 @@ impl Bench {
         self.stop.check()?;
         self.table.add(row, values);
         Ok(())
+    }
+
+    /// Adds the selected rows of those that were measured together.
+    fn add_named(&mut self, rows: &[&'static Row], mut values: BTreeMap<&str, Values>) -> Result<(), String> {
+        rows.iter().try_for_each(|row| self.add(row, Ok(values.remove(row.name).unwrap_or_default())))
     }
 
     /// Measures the rows of requests. An error that is returned fails all of them.
@@ -87,8 +102,10 @@ impl Bench {
         }
         for &row in rows {
             let values = match row.name {
-                "compaction" => self.rounds(pair, |cluster| self.during_compaction(cluster, keys)),
-                "checkpoint" => self.during_checkpoints(&pair[0], keys),
+                "compaction" => self.rounds(pair, |cluster| self.during_compaction(cluster, BESIDE, keys)),
+                "compaction-1000" => self.own_rounds(|| self.during_compaction(&pair[0], BESIDE_1000, keys)),
+                "checkpoint" => self.own_rounds(|| self.during_checkpoint(&pair[0], BESIDE, keys)),
+                "checkpoint-1000" => self.own_rounds(|| self.during_checkpoint(&pair[0], BESIDE_1000, keys)),
                 _ => self.at_rest(pair, row),
             };
             self.add(row, values)?;
@@ -138,33 +155,38 @@ impl Bench {
     }
 
     /// The 99th percentile of puts during a compaction, divided by that before it.
-    fn during_compaction(&self, cluster: &Cluster, keys: u32) -> Result<f64, String> {
+    fn during_compaction(&self, cluster: &Cluster, load: &str, keys: u32) -> Result<f64, String> {
         self.generator.run(cluster, &format!("{FILL} fill=0..{}", keys / 5))?;
-        cluster.settle()?;
-        let output = self.beside(cluster, &format!("{BESIDE} keys={keys}"), || cluster.compact())?;
+        cluster.wait_idle()?;
+        let output = self.beside(cluster, &format!("{load} keys={keys}"), || cluster.compact())?;
         Ok(output.number("disturbed-p99")? / output.number("p99")?)
     }
 
     /// The 99th percentile of puts during a checkpoint, divided by that before it. Only detcd writes checkpoints.
-    fn during_checkpoints(&self, cluster: &Cluster, keys: u32) -> Result<Values, String> {
-        let folder = cluster.data().join("member/snap");
-        let generator = &self.generator;
-        let mut ours = Vec::new();
-        for _ in 0..self.rounds {
-            cluster.settle()?;
-            let quiet = generator.run(cluster, &format!("{BESIDE} keys={keys} seconds=2"))?.number("p99")?;
-            // Temporary files exist while a checkpoint is written. Other puts make one due, and end when it begins.
-            let disturbed =
-                format!("{BESIDE} keys={keys} {WORK_MAX} disturbed={}", folder.join("tmp").display());
-            let beside = generator.begin(cluster, &disturbed)?;
-            let others = generator.begin(cluster, &format!("{FILL} keys={keys} {WORK_MAX}"))?;
-            while !has_temporary_file(&folder) {
-                self.stop.sleep(POLL_INTERVAL)?;
-            }
-            drop(others);
-            ours.push(generator.end(beside)?.number("disturbed-p99")? / quiet);
+    fn during_checkpoint(&self, cluster: &Cluster, load: &str, keys: u32) -> Result<f64, String> {
+        let (folder, generator) = (cluster.data().join("member/snap"), &self.generator);
+        cluster.compact()?;
+        cluster.wait_idle()?;
+        let quiet = generator.run(cluster, &format!("{load} keys={keys} seconds=2"))?.number("p99")?;
+        // Temporary files exist while a checkpoint is written. Other puts make one due, and end when it begins.
+        let disturbed = format!("{load} keys={keys} {WORK_MAX} disturbed={}", folder.join(DRAFT).display());
+        let beside = generator.begin(cluster, &disturbed)?;
+        let others =
+            (load == BESIDE).then(|| generator.begin(cluster, &format!("{FILL} keys={keys} {WORK_MAX}")));
+        let others = others.transpose()?;
+        while !has_temporary_file(&folder) {
+            self.stop.sleep(POLL_INTERVAL)?;
         }
-        Ok(Values { ours, theirs: Vec::new() })
+        drop(others);
+        Ok(generator.end(beside)?.number("disturbed-p99")? / quiet)
+    }
+
+    /// Measures only our server.
+    fn own_rounds(&self, measure: impl Fn() -> Result<f64, String>) -> Result<Values, String> {
+        Ok(Values {
+            ours: (0..self.rounds).map(|_| measure()).collect::<Result<_, _>>()?,
+            theirs: Vec::new(),
+        })
     }
 
     /// Measures both servers in turn.
@@ -203,6 +225,6 @@ impl Bench {
 
 fn has_temporary_file(folder: &Path) -> bool {
     std::fs::read_dir(folder).is_ok_and(|entries| {
-        entries.flatten().any(|it| it.file_name().as_encoded_bytes().starts_with(b"tmp"))
+        entries.flatten().any(|it| it.file_name().as_encoded_bytes().starts_with(DRAFT.as_bytes()))
     })
 }

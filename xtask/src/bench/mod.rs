@@ -4,6 +4,8 @@ pub mod cluster;
 pub mod generator;
 mod groups;
 pub mod instructions;
+mod learners;
+mod limits;
 pub mod table;
 
 use std::path::{Path, PathBuf};
@@ -57,6 +59,10 @@ pub struct Options {
     /// Folder for the data of the servers, which is removed at the end [default: the target directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// A control group in which this user may create others with memory limits; without it, the rows `limit` and `full` are
+    /// left out
+    #[arg(long, value_name = "DIR")]
+    cgroup: Option<PathBuf>,
     /// Print the rows and their goals
     #[arg(long)]
     list: bool,
@@ -124,7 +130,14 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     if options.instructions {
         return simulator::instructions(root, options.save);
     }
-    let rows = table::selected(&options.only).map_err(Failure::new)?;
+    let mut rows = table::selected(&options.only).map_err(Failure::new)?;
+    if options.cgroup.is_none() && rows.iter().any(|row| row.group.needs_control_group()) {
+        if !options.only.is_empty() {
+            return Err(Failure::new("the rows `limit` and `full` need --cgroup"));
+        }
+        println!("without --cgroup, the rows `limit` and `full` are left out");
+        rows.retain(|row| !row.group.needs_control_group());
+    }
     let theirs = options.against.clone().unwrap_or_default();
     for etcd in options.etcd.iter().chain([&theirs]) {
         if !etcd.is_file() {
@@ -152,10 +165,11 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         folder: folder.0.clone(),
         rounds: options.rounds.unwrap_or(if options.quick { 3 } else { 5 }),
         is_quick: options.quick,
+        control_group: options.cgroup.clone(),
         stop: stop.clone(),
         table: Table::begin(),
     };
-    for group in [Group::Requests, Group::ThreeMembers, Group::Keys, Group::Values] {
+    for group in Group::ALL {
         let rows: Vec<&Row> = rows.iter().copied().filter(|row| row.group == group).collect();
         if !rows.is_empty() && stop.check().is_ok() {
             bench.measure(group, &rows);
@@ -175,8 +189,9 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), Failure> {
     let needed = |group| match group {
         Group::Values => (16, 10),
+        Group::Limited | Group::Full => (12, 4),
         Group::Keys => (8, 4),
-        Group::Requests | Group::ThreeMembers => (6, 3),
+        Group::Requests | Group::ThreeMembers | Group::Learners => (6, 3),
     };
     let (disk, memory) = rows.iter().map(|row| needed(row.group)).max().unwrap_or_default();
     let (disk, memory) = if is_quick { (2, 2) } else { (disk, memory) };

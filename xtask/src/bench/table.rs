@@ -14,6 +14,28 @@ pub enum Group {
     Keys,
     /// 2 GiB of large values.
     Values,
+    /// More data than a memory limit holds.
+    Limited,
+    /// A memory limit that equals the quota.
+    Full,
+    /// Three voters, with and without two learners.
+    Learners,
+}
+
+impl Group {
+    pub const ALL: [Group; 7] = [
+        Group::Requests,
+        Group::ThreeMembers,
+        Group::Keys,
+        Group::Values,
+        Group::Learners,
+        Group::Limited,
+        Group::Full,
+    ];
+
+    pub fn needs_control_group(self) -> bool {
+        matches!(self, Group::Limited | Group::Full)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,24 +62,37 @@ const fn row(name: &'static str, title: &'static str, unit: &'static str, goal: 
 pub const ROWS: &[Row] = &[
     row("put-1", "put, 1 client", "µs CPU", Goal::Ratio(0.4), Group::Requests),
     row("put-100", "put, 100 clients", "µs CPU", Goal::Ratio(0.25), Group::Requests),
-    row("put-1000", "put, 1,000 clients", "µs CPU", Goal::Ratio(0.3), Group::Requests),
-    row("get", "get, linearizable", "µs CPU", Goal::Ratio(0.3), Group::Requests),
+    row("put-1000", "put, 1,000 clients", "µs CPU", Goal::Ratio(0.25), Group::Requests),
+    row("get", "get, linearizable", "µs CPU", Goal::Ratio(0.15), Group::Requests),
     row("get-serializable", "get, serializable", "µs CPU", Goal::Ratio(0.3), Group::Requests),
     row("txn", "txn: compare and put", "µs CPU", Goal::Ratio(0.35), Group::Requests),
-    row("range", "range of 1,000 keys", "µs CPU", Goal::Ratio(0.125), Group::Requests),
+    row("range", "range of 1,000 keys", "µs CPU", Goal::Ratio(0.12), Group::Requests),
     row("watch", "event to 1,000 streams", "µs CPU", Goal::Ratio(0.15), Group::Requests),
     row("watch-shared", "event to 10 streams of 100", "µs CPU", Goal::Ratio(0.15), Group::Requests),
     row("put-3-members", "put, 3 members", "µs CPU", Goal::Ratio(0.35), Group::ThreeMembers),
     row("keys-resident", "1 M keys: resident memory", "MB", Goal::Ratio(0.7), Group::Keys),
-    row("keys-held", "1 M keys: not reclaimable", "MB", Goal::Ratio(1.0), Group::Keys),
-    row("keys-start", "1 M keys: start after kill -9", "ms", Goal::None, Group::Keys),
+    row("keys-held", "1 M keys: not reclaimable", "MB", Goal::Ratio(0.4), Group::Keys),
+    row("keys-start", "1 M keys: start after kill -9", "ms", Goal::Ratio(0.2), Group::Keys),
     row("compaction", "put p99 in a compaction / quiet", "×", Goal::Own(1.2), Group::Keys),
+    row("compaction-1000", "the same with 1,000 clients", "×", Goal::Own(1.2), Group::Keys),
     row("checkpoint", "put p99 in a checkpoint / quiet", "×", Goal::Own(1.2), Group::Keys),
+    row("checkpoint-1000", "the same with 1,000 clients", "×", Goal::Own(1.2), Group::Keys),
     row("bulk-p50", "small put beside a bulk load, p50", "µs", Goal::Ratio(1.0), Group::Values),
     row("bulk-p99", "small put beside a bulk load, p99", "µs", Goal::Ratio(1.0), Group::Values),
     row("values-resident", "2 GiB of values: resident", "MB", Goal::Ratio(1.0), Group::Values),
     row("values-held", "2 GiB of values: not reclaimable", "MB", Goal::None, Group::Values),
     row("values-start", "2 GiB of values: start after kill -9", "ms", Goal::Ratio(0.5), Group::Values),
+    row("learners-reads", "with / without learners: reads", "1/s", Goal::None, Group::Learners),
+    row("learners-leader", "with / without: the leader's CPU", "%", Goal::None, Group::Learners),
+    row("learners-per-read", "with / without: that for each read", "µs CPU", Goal::None, Group::Learners),
+    row("limit-needed", "2 GB of data: the limit it starts in", "MiB", Goal::None, Group::Limited),
+    row("limit-start", "in that limit: start after kill -9", "ms", Goal::None, Group::Limited),
+    row("limit-get-p50", "in that limit: get, p50", "µs", Goal::None, Group::Limited),
+    row("limit-get-p99", "in that limit: get, p99", "µs", Goal::None, Group::Limited),
+    row("limit-put-p50", "in that limit: put, p50", "µs", Goal::None, Group::Limited),
+    row("limit-put-p99", "in that limit: put, p99", "µs", Goal::None, Group::Limited),
+    row("full-1000", "full of 1,000 B: peak memory / limit", "×", Goal::Own(0.9), Group::Full),
+    row("full-64", "full of 64 B: peak memory / limit", "×", Goal::Own(0.9), Group::Full),
 ];
 
 pub fn list() -> String {

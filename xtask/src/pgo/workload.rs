@@ -30,6 +30,7 @@ pub const SEEDS: &[(&str, &str, u32)] = &[
     ("replica", "restore", 4),
     ("replica", "values", 4),
     ("replica", "archive", 4),
+    ("replica", "learners", 4),
 ];
 
 /// Runs the program at `path`, with its data and logs in `folder`.

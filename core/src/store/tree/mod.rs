@@ -6,7 +6,7 @@
 //! and finding the n-th entry are walks down the tree.
 //!
 //! A *cut* ([`Probe`]) is a position between entries; intervals are given by two cuts.
-use alloc::sync::Arc;
+use alloc::{sync::Arc, vec::Vec};
 use core::{borrow::Borrow, fmt};
 
 mod ascending;
@@ -173,9 +173,18 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         Some((removed.key, removed.value))
     }
 
-    /// Replaces a key that is there by an equal one, which may point to other memory.
-    pub fn replace_key(&mut self, key: &K) {
-        Node::replace_key(&mut self.root, key);
+    /// Visits the keys from this rank on, at most `most` and up to the end of their leaf, and returns their number.
+    /// `equal` may return a key that is equal and points to other memory, which replaces the visited one.
+    pub fn replace_keys(&mut self, rank: usize, most: usize, equal: impl Fn(&K) -> Option<K>) -> usize {
+        let (leaf, from) = self.root.select_item(rank);
+        let keys = leaf.keys.iter().enumerate().skip(from).take(most);
+        let visited = keys.len();
+        let replacements: Vec<(usize, K)> = keys.filter_map(|(at, key)| Some((at, equal(key)?))).collect();
+        // Looking first keeps a leaf without replacements from being copied.
+        if !replacements.is_empty() {
+            Node::replace_keys(&mut self.root, rank, replacements);
+        }
+        visited
     }
 
     /// Changes a value in place.

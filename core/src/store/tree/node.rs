@@ -417,22 +417,27 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         }
     }
 
-    /// Replaces a key by an equal one, also where branches repeat it. Returns whether it is the first of this subtree.
-    pub fn replace_key(this: &mut Arc<Self>, key: &K) -> bool {
+    /// Replaces keys by equal ones, at these positions of the leaf with the entry of this rank, and where branches
+    /// repeat them. Returns the first key of this subtree if it is among them.
+    pub fn replace_keys(this: &mut Arc<Self>, mut rank: usize, replacements: Vec<(usize, K)>) -> Option<K> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
-                let found = leaf.cut(&Behind(key)).checked_sub(1).filter(|at| leaf.keys[*at] == *key);
-                let at = found.expect("only a key that is there can be replaced");
-                leaf.keys[at] = key.clone();
-                at == 0
+                let is_first = replacements.first().is_some_and(|(at, _)| *at == 0);
+                for (at, key) in replacements {
+                    leaf.keys[at] = key;
+                }
+                is_first.then(|| leaf.keys[0].clone())
             }
             Node::Branch(branch) => {
-                let at = branch.child_at(&Behind(key));
-                let is_first = Node::replace_key(&mut branch.children[at].node, key);
-                if is_first && at > 0 {
-                    Arc::make_mut(&mut branch.firsts)[at - 1] = key.clone();
+                let mut at = 0;
+                while rank >= branch.children[at].measure.items {
+                    rank -= branch.children[at].measure.items;
+                    at += 1;
                 }
-                is_first && at == 0
+                let first = Node::replace_keys(&mut branch.children[at].node, rank, replacements)?;
+                let Some(before) = at.checked_sub(1) else { return Some(first) };
+                Arc::make_mut(&mut branch.firsts)[before] = first;
+                None
             }
         }
     }

@@ -4,6 +4,7 @@ mod absent;
 mod archive;
 mod family;
 mod member;
+mod memory;
 mod process;
 mod proxy;
 mod snapshots;
@@ -115,6 +116,7 @@ impl Metrics {
         member::add_links(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
         archive::add(&mut families, &self.node);
+        memory::add(&mut families, &self.node);
         process::add(&mut families, self.started);
         absent::add(&mut families);
         self.add_expiries(&mut families);

@@ -7,6 +7,7 @@ mod change_answers;
 mod compacted;
 mod converged;
 pub mod difference;
+pub mod learners;
 mod leases;
 mod linear;
 mod locks;

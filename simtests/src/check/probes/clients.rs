@@ -19,6 +19,13 @@ impl ClientObserver for ClientProbes {
             ClientEvent::Ended { call: Call::KeepAlive(_), outcome, .. } => {
                 handle.enter(|world| renewed(outcome, world))
             }
+            ClientEvent::Answering(answer) if answer.state.raft_status.is_learner => {
+                if let (Call::Request(request), Outcome::Ok(_)) = (answer.call, answer.outcome)
+                    && matches!(&**request, Request::Range(range) if !range.serializable)
+                {
+                    handle.enter(|world| world.count("seen: a learner answers a linearizable read"));
+                }
+            }
             ClientEvent::WatchReply(reply) => handle.enter(|world| {
                 reply_heard(reply, world);
                 if let Some(what) = worth_counting(reply) {

@@ -31,9 +31,15 @@ const SIDES: [(Profile, u64); 8] = [
     (Profile::Space, 60),
 ];
 
+/// Thousandths of the seeds with the area of members that get standing learners instead of many changes.
+const LEARNERS_PERMILLE: u64 = 250;
+
 /// The areas of a seed, in the order in which they change its plan.
 pub fn of(seed: u64) -> Vec<Profile> {
-    let main = ROUND[(seed % ROUND.len() as u64) as usize];
+    around(ROUND[(seed % ROUND.len() as u64) as usize], seed)
+}
+
+fn around(main: Profile, seed: u64) -> Vec<Profile> {
     let rng = &mut Rng::split(seed, Concern::Plan, 200);
     let mut areas = vec![main];
     for (area, permille) in SIDES {
@@ -58,9 +64,17 @@ fn can_combine(one: Profile, other: Profile) -> bool {
         || are(Profile::Space, Profile::Restore))
 }
 
-pub fn adapt(plan: &mut Plan) {
-    for area in of(plan.seed) {
-        profiles::adapt(plan, area, &mut Rng::split(plan.seed, Concern::Plan, 201 + area as u64));
+pub fn adapt(plan: &mut Plan, profile: Profile) {
+    let is_of_learners = profile == Profile::Learners;
+    let has_learners =
+        is_of_learners || Rng::split(plan.seed, Concern::Plan, 411).permille(LEARNERS_PERMILLE);
+    for area in if is_of_learners { around(Profile::Members, plan.seed) } else { of(plan.seed) } {
+        let rng = &mut Rng::split(plan.seed, Concern::Plan, 201 + area as u64);
+        if area == Profile::Members && has_learners {
+            super::learners::add_two(plan, rng);
+        } else {
+            profiles::adapt(plan, area, rng);
+        }
     }
 }
 
@@ -74,4 +88,6 @@ pub fn complete(plan: &mut Plan) {
     super::flips::add(plan);
     super::leaks::add(plan);
     super::archive::add_to_some(plan);
+    super::learners::let_some_read(plan);
+    super::memory::add_to_some(plan);
 }

@@ -88,7 +88,7 @@ fn has_other_damage(plan: &Plan, member: Slot) -> bool {
     plan.permanent.damaged.contains(&member) || plan.permanent.liar.is_some() || plan.faults.iter().any(rots)
 }
 
-/// Only large values in checkpoints are mapped.
+/// Large values are mapped in every plan.
 fn change_pages(plan: &mut Plan, rng: &mut Rng) {
     let Scale { members, storm_ns, election_ns } = Scale::of(plan);
     let permille = match plan.large_permille {

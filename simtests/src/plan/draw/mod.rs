@@ -9,7 +9,9 @@ mod in_flight;
 mod intruder;
 mod kinds;
 mod leaks;
+mod learners;
 mod limits;
+mod memory;
 mod permanent;
 mod profiles;
 mod schedules;
@@ -73,7 +75,7 @@ impl Profile {
             plan.settings.advance_first_election = Rng::split(seed, Concern::Plan, 191).coin();
         }
         plan.checks_raft_spec = Rng::split(seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
-        if self == Profile::All {
+        if self.has_all_faults() {
             areas::complete(&mut plan);
         }
         plan

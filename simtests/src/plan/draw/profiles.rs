@@ -16,7 +16,7 @@ const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
     match profile {
-        Profile::All | Profile::Archive => super::areas::adapt(plan),
+        Profile::All | Profile::Archive | Profile::Learners => super::areas::adapt(plan, profile),
         Profile::Swarm | Profile::Quick => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),
@@ -139,7 +139,7 @@ fn enlarge_values(plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// Clocks and faults for every machine, including those that join later.
-fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
+pub fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
     let slots = plan.settings.slots();
     let drift_max = plan.clocks.first().map_or(0, |clock| clock.drift_ppm.unsigned_abs());
     plan.clocks = swarm::clocks(rng, slots, drift_max);

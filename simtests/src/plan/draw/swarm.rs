@@ -7,6 +7,7 @@ use crate::plan::{
     burst::Burst,
     clients::{ClientSettings, Contest},
     faults::{Action, Moment, PermanentFailures},
+    memory::Memory,
     mix::Mix,
     origin::Origin,
     profile::Profile,
@@ -58,7 +59,7 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         crowd: None,
         archive: None,
     };
-    if profile == Profile::All {
+    if profile.has_all_faults() {
         size::shorten(&mut plan);
     }
     let rng = &mut Rng::new(seed, Concern::Clocks);
@@ -101,6 +102,8 @@ fn settings(rng: &mut Rng, profile: Profile, bugs: SeededBugs) -> Settings {
         auto_compaction: AutoCompaction::None,
         corrupt_check_ms: 0,
         learners_max: 2,
+        learner_reads: false,
+        memory: Memory::default(),
         relocation_batch: RELOCATION_BATCH,
         log_memory_bytes: LOG_MEMORY_BYTES,
         compaction_batch: COMPACTION_BATCH,

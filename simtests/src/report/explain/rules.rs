@@ -52,6 +52,11 @@ const RULES: &[Rule] = &[
     rule("reference-model", &[], "members and the reference model get the same state from the same log"),
     rule("acknowledged", &[Start], "an acknowledged write stays"),
     rule("membership", &[Members], "the list of members and the answer to a change follow from the log"),
+    rule(
+        "learner",
+        &[Messages, Members],
+        "a learner that serves reads answers them, and notices a silent leader",
+    ),
     rule("readiness", &[Members], "only a learner that has caught up is promoted"),
     rule("unsafe-change", &[Members], "a member refuses a change that puts the quorum at risk"),
     rule("early-change", &[Members, Messages], "a leader changes the members only after its first commit"),

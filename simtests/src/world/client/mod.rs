@@ -26,7 +26,7 @@ use super::{
 };
 use crate::plan::clients::ClientSettings;
 use detcd_driver::Node;
-use detcd_jepsen_like::history::{Outcome, PutRequest, Request};
+use detcd_jepsen_like::history::{ClientError, Outcome, PutRequest, Request};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{Concern, Event, Rng, Sender, Sim, Slot, World, WorldEvent, oneshot};
 use std::sync::Arc;
@@ -89,6 +89,15 @@ impl Client {
             match &ended {
                 Ended::Answered(Outcome::Ok(_)) if is_renewal => {}
                 Ended::Answered(Outcome::Ok(response)) => workload.saw(response),
+                // A learner that serves reads would keep the client, and get none of its writes done.
+                Ended::Answered(Outcome::Failed(ClientError::Other(text)))
+                    if self.cluster.settings().learner_reads
+                        && text == detcd_core::ClientError::NotSupportedForLearner.text() =>
+                {
+                    if self.rng.coin() {
+                        self.switch_member();
+                    }
+                }
                 Ended::Answered(Outcome::Failed(_)) => workload.lost(lease),
                 Ended::Unreachable | Ended::Answered(Outcome::Unknown(_)) => {
                     if !self.rng.permille(self.client_settings.stay_permille) {

@@ -62,6 +62,9 @@ impl Watcher {
         let handle = self.cluster.handle().clone();
         let Some((node, life)) = self.cluster.node(member) else { return };
         let Ok((requests, mut replies)) = node.watch(false) else { return };
+        if node.latest().raft_status.is_learner {
+            handle.enter(|world| world.count("seen: a learner serves a watch"));
+        }
         let keyspace = node.latest().view.keyspace.clone();
         drop(node);
         let line = Arrived::default();

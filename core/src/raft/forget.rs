@@ -1,0 +1,50 @@
+//! Dropping entries from memory.
+use super::{Raft, Role};
+use detcd_proto::raftpb::Entry;
+
+impl Raft {
+    /// Drops the entries up to `upto`, as far as they are applied and durable, from memory: a checkpoint contains
+    /// them. Entries behind a snapshot under way stay. Returns the first index that is left.
+    pub fn forget(&mut self, upto: u64) -> u64 {
+        let upto = upto.min(self.snapshot_pending().unwrap_or(u64::MAX));
+        self.log.forget_upto(upto.min(self.applying).min(self.durability.durable()));
+        self.first_index()
+    }
+
+    /// Drops applied entries that no member is known to lack from memory, as long as the others cost at least `bytes`. A
+    /// follower knows less than a leader, and keeps `entries`, too: it may lead members that lag.
+    pub fn forget_replicated(&mut self, bytes: u64, entries: u64) {
+        let surplus = self.log.last_surplus(bytes);
+        if surplus <= self.log.base_index() {
+            return;
+        }
+        let upto = match &self.role {
+            Role::Leader(leader) => {
+                leader.progress.values().map(|progress| progress.matched).fold(surplus, u64::min)
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
+                surplus.min(self.log.last_index().saturating_sub(entries))
+            }
+        };
+        if upto > self.log.base_index() {
+            self.forget(upto);
+        }
+    }
+
+    /// Like [`Raft::forget_replicated`], but keeps nothing for members that this one does not hear.
+    pub fn forget_for_silent(&mut self, bytes: u64) {
+        let mut upto = self.log.last_surplus(bytes);
+        if let Role::Leader(leader) = &self.role {
+            let heard = leader.progress.values().filter(|progress| progress.is_heard());
+            upto = heard.map(|progress| progress.matched).fold(upto, u64::min);
+        }
+        if upto > self.log.base_index() {
+            self.forget(upto);
+        }
+    }
+
+    /// `edit` may move the data of an entry, and must not change them.
+    pub fn edit_entries(&mut self, edit: impl FnMut(&mut Entry)) {
+        self.log.iter_mut().for_each(edit);
+    }
+}

@@ -1,0 +1,291 @@
+//! Cold records: their heads are packed side by side in blocks, and their values are in the rows of a mapped file.
+//!
+//! A block holds records in the order of their revisions, as the file does. The next file gets new blocks, which share
+//! the heads of the old ones. So a million records move without an allocation each, and never are in memory twice.
+use super::{
+    Record,
+    head::{self, Head, Meta, RowFacts},
+    record::LARGE,
+};
+use crate::{SeededBug, SeededBugs, crc32c};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use bytes::Bytes;
+use core::{fmt, mem};
+
+/// The records of a full block. With fewer, the block's own memory counts; with more, a few survivors keep more heads.
+const RECORDS: usize = 128;
+/// A row of this length has so many pages that the system should read ahead.
+const LONG_ROW: usize = 16 << 10;
+/// The place of a record that the file does not have.
+const ABSENT: u32 = u32::MAX;
+
+/// A file in memory that the system can drop and read again.
+#[derive(Clone, Debug, Default)]
+pub struct MappedFile {
+    /// For single rows. The system may read no more than is used.
+    pub at_random: Bytes,
+    /// The same bytes for reading from the beginning to the end. The system reads ahead.
+    pub in_order: Bytes,
+}
+
+impl From<Bytes> for MappedFile {
+    fn from(bytes: Bytes) -> MappedFile {
+        MappedFile { at_random: bytes.clone(), in_order: bytes }
+    }
+}
+
+pub(super) struct Block {
+    pub heads: Arc<[u8]>,
+    file: Arc<MappedFile>,
+    /// The offset in the file from which `places` count.
+    base: usize,
+    /// The offset of each record's row, or [`ABSENT`].
+    places: Box<[u32]>,
+    /// The offset of each record's head.
+    starts: Arc<[u32]>,
+    /// The revision of the first record that is not absent.
+    first: (i64, i64),
+    /// For seeded bugs: rows are not verified.
+    pub is_trusted: bool,
+}
+
+impl Block {
+    #[inline]
+    pub fn row(&self, nth: u16, len: usize, in_order: bool) -> &[u8] {
+        let file = if in_order || len >= LONG_ROW { &self.file.in_order } else { &self.file.at_random };
+        &file[self.base + self.places[usize::from(nth)] as usize..][..len]
+    }
+
+    pub fn share(&self, value: &[u8]) -> Bytes {
+        let is_random = self.file.at_random.as_ptr_range().contains(&value.as_ptr());
+        if is_random { &self.file.at_random } else { &self.file.in_order }.slice_ref(value)
+    }
+
+    fn head(&self, nth: usize) -> &[u8] {
+        let end = self.starts.get(nth + 1).map_or(self.heads.len(), |end| *end as usize);
+        &self.heads[self.starts[nth] as usize..end]
+    }
+
+    fn revision_at(&self, start: u32) -> (i64, i64) {
+        Head::of(&self.heads[start as usize..]).revision()
+    }
+
+    fn record(self: &Arc<Block>, nth: usize) -> Option<Record> {
+        (self.places[nth] != ABSENT).then(|| Record::cold(self.clone(), self.starts[nth], nth as u16))
+    }
+
+    fn find(self: &Arc<Block>, revision: (i64, i64)) -> Option<Record> {
+        // Most revisions have one change, and follow each other.
+        let guess = usize::try_from(revision.0 - self.first.0).unwrap_or(usize::MAX);
+        if self.starts.get(guess).is_some_and(|start| self.revision_at(*start) == revision) {
+            return self.record(guess);
+        }
+        self.record(self.starts.binary_search_by_key(&revision, |start| self.revision_at(*start)).ok()?)
+    }
+}
+
+/// Makes the blocks of a file while it is written or read. Takes the records in the order of their revisions.
+#[derive(Default)]
+pub struct Packer {
+    /// Small values become cold, too.
+    takes_all: bool,
+    bugs: SeededBugs,
+    /// They have no file yet.
+    blocks: Vec<Block>,
+    no_file: Arc<MappedFile>,
+    /// The block that is being filled: heads, and for each the start of its head and the offset of its row.
+    heads: Vec<u8>,
+    open: Vec<(u32, u64)>,
+    /// Cold records that follow each other in one old block, with their numbers there and their new offsets.
+    old: Option<Arc<Block>>,
+    run: Vec<(u16, u64)>,
+    records: usize,
+}
+
+impl fmt::Debug for Packer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Packer({} records)", self.records)
+    }
+}
+
+impl Packer {
+    /// Unless it `takes_all`, hot records with small values stay as they are.
+    pub fn new(takes_all: bool) -> Packer {
+        Packer { takes_all, ..Packer::default() }
+    }
+
+    pub fn with_bugs(self, bugs: SeededBugs) -> Packer {
+        Packer { bugs, ..self }
+    }
+
+    pub(super) fn takes(&self, value_len: usize) -> bool {
+        self.takes_all || value_len >= LARGE
+    }
+
+    /// The file has this row of the record at this offset.
+    pub fn add(&mut self, record: &Record, row: &[u8], offset: u64) {
+        if let Some((block, _, nth)) = record.in_block() {
+            if self.old.as_ref().is_none_or(|old| !Arc::ptr_eq(&old.heads, &block.heads)) {
+                self.end_run();
+                self.old = Some(block.clone());
+            }
+            self.run.push((nth, offset));
+            self.records += 1;
+            return;
+        }
+        let (key, meta, value_len) = record.parts();
+        if self.takes(value_len) {
+            self.end_run();
+            self.add_parts(meta, key, value_len, row, offset);
+        }
+    }
+
+    pub(super) fn add_parts(&mut self, meta: Meta, key: &[u8], value_len: usize, row: &[u8], offset: u64) {
+        self.begin_head(offset);
+        let facts = RowFacts { sum: crc32c::of(row), len: row.len(), value_len };
+        head::write_cold(meta, key, facts, &mut self.heads);
+        self.records += 1;
+    }
+
+    fn begin_head(&mut self, offset: u64) {
+        // The pages of a file that etcd wrote are in any order.
+        let is_near =
+            self.open.first().is_none_or(|(_, first)| offset.abs_diff(*first) < u64::from(ABSENT / 2));
+        if self.open.len() == RECORDS || !is_near || u32::try_from(self.heads.len()).is_err() {
+            self.close();
+        }
+        self.open.push((self.heads.len() as u32, offset));
+    }
+
+    fn close(&mut self) {
+        let Some(base) = self.open.iter().map(|(_, offset)| *offset).min() else { return };
+        let starts = self.open.iter().map(|(start, _)| *start).collect();
+        let places = self.open.drain(..).map(|(_, offset)| (offset - base) as u32).collect();
+        self.push(self.heads[..].into(), starts, 0, base, places);
+        self.heads.clear();
+    }
+
+    /// Shares the heads of the old block if most of them are still needed, else copies those.
+    fn end_run(&mut self) {
+        let Some(old) = self.old.take() else { return };
+        let mut run = mem::take(&mut self.run);
+        let (first, base) = run[0];
+        let is_near = run.last().is_some_and(|(_, last)| last - base < u64::from(ABSENT));
+        if is_near && run.len() * 4 >= old.starts.len() * 3 && run.len() >= RECORDS / 8 {
+            self.close();
+            let mut places = alloc::vec![ABSENT; old.starts.len()];
+            for (nth, offset) in run.drain(..) {
+                places[usize::from(nth)] = (offset - base) as u32;
+                if self.bugs.has(SeededBug::ColdPlacesKept) {
+                    let kept = old.places[usize::from(nth)].saturating_sub(old.places[usize::from(first)]);
+                    places[usize::from(nth)] = kept.min(places[usize::from(nth)]);
+                }
+            }
+            self.push(old.heads.clone(), old.starts.clone(), first.into(), base, places.into());
+        }
+        for (nth, offset) in run.drain(..) {
+            self.begin_head(offset);
+            self.heads.extend_from_slice(old.head(nth.into()));
+        }
+        self.run = run;
+    }
+
+    /// `first`: the number of the first record that is not absent.
+    fn push(&mut self, heads: Arc<[u8]>, starts: Arc<[u32]>, first: usize, base: u64, places: Box<[u32]>) {
+        let first = Head::of(&heads[starts[first] as usize..]).revision();
+        // A file with such an offset cannot be mapped.
+        let base = usize::try_from(base).unwrap_or(usize::MAX);
+        let file = self.no_file.clone();
+        self.blocks.push(Block { heads, file, base, places, starts, first, is_trusted: false });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records == 0
+    }
+
+    /// The records, with their values in this file.
+    pub fn finish(mut self, file: MappedFile) -> ColdRecords {
+        self.end_run();
+        self.close();
+        let file = Arc::new(file);
+        ColdRecords {
+            firsts: self.blocks.iter().map(|block| block.first).collect(),
+            blocks: self
+                .blocks
+                .into_iter()
+                .map(|block| Arc::new(Block { file: file.clone(), ..block }))
+                .collect(),
+            len: self.records,
+        }
+    }
+}
+
+/// The cold records of one file.
+#[derive(Clone, Default)]
+pub struct ColdRecords {
+    blocks: Vec<Arc<Block>>,
+    /// The first revision of each block, ascending.
+    firsts: Vec<(i64, i64)>,
+    len: usize,
+}
+
+impl fmt::Debug for ColdRecords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ColdRecords({})", self.len)
+    }
+}
+
+impl ColdRecords {
+    /// Stands for so many records in a replay, which keeps all values on the heap.
+    pub(crate) fn absent(len: usize) -> ColdRecords {
+        ColdRecords { len, ..ColdRecords::default() }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The revisions of the first and the last record, or of an absent one behind it.
+    pub(super) fn span(&self) -> Option<[(i64, i64); 2]> {
+        let last = self.blocks.last()?;
+        Some([*self.firsts.first()?, last.revision_at(*last.starts.last()?)])
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
+        self.blocks.iter().flat_map(|block| (0..block.starts.len()).filter_map(|nth| block.record(nth)))
+    }
+
+    /// The same record with its value in this file.
+    pub(super) fn equal_to(&self, record: &Record) -> Option<Record> {
+        // The head of a cold record is far away in memory, and mostly not needed.
+        if let Some((old, at, nth)) = record.in_block()
+            && let Some(new) = self.block_of(old.first).filter(|new| Arc::ptr_eq(&new.heads, &old.heads))
+            && new.places[usize::from(nth)] != ABSENT
+        {
+            return Some(Record::cold(new.clone(), at, nth));
+        }
+        let revision = record.revision();
+        self.block_of(revision)?.find(revision)
+    }
+
+    fn block_of(&self, revision: (i64, i64)) -> Option<&Arc<Block>> {
+        self.blocks.get(self.firsts.partition_point(|first| *first <= revision).checked_sub(1)?)
+    }
+
+    /// For seeded bugs: rows are not verified. Records that `is_left` rejects pass their rows on to the next ones.
+    pub(super) fn trust(&mut self, is_left: impl Fn((i64, i64)) -> bool) {
+        for block in self.blocks.iter_mut().filter_map(Arc::get_mut) {
+            block.is_trusted = true;
+            let stored = (0..block.starts.len()).filter(|nth| block.places[*nth] != ABSENT);
+            let left = stored.clone().filter(|nth| is_left(block.revision_at(block.starts[*nth])));
+            let moves: Vec<(usize, u32)> = left.zip(stored.map(|nth| block.places[nth])).collect();
+            for (nth, place) in moves {
+                block.places[nth] = place;
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Learners that serve reads: one that is cut off must say so, or clients that require a leader would stay with it.
+use crate::world::cluster::Cluster;
+use detcd_runtime_sim::Slot;
+
+/// The learners that run and know a leader.
+pub fn serving(cluster: &Cluster) -> Vec<Slot> {
+    let serves = |slot: &Slot| {
+        let status = cluster.update(*slot).map(|update| update.raft_status);
+        !cluster.votes(*slot) && status.is_some_and(|status| status.is_learner && status.leader.is_some())
+    };
+    cluster.living().into_iter().filter(serves).filter(|_| cluster.settings().learner_reads).collect()
+}
+
+/// Cuts a learner off for a while.
+pub async fn notice_silence(cluster: &Cluster) -> Option<String> {
+    let (handle, learner) = (cluster.handle(), *serving(cluster).first()?);
+    let election_ns = cluster.settings().election.as_nanos();
+    handle.enter(|world| world.isolate(learner));
+    // Messages of the storm can still be on their way, and each proves the leader anew.
+    let deadline = handle.now() + 3 * election_ns + 5_000_000_000;
+    let has_leader = || cluster.node(learner).is_some_and(|(node, _)| node.require_leader().is_ok());
+    while has_leader() && handle.now() < deadline {
+        handle.sleep(election_ns / 2).await;
+    }
+    let trusts = has_leader();
+    handle.enter(|world| {
+        world.reconnect(learner);
+        world.count("judged: a learner that is cut off");
+    });
+    trusts.then(|| format!("the learner m{} is cut off, and still names a leader", learner + 1))
+}

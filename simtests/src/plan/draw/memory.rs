@@ -1,0 +1,39 @@
+//! Draws small values that leave the heap, and tight parts of a memory limit.
+use crate::plan::{
+    Plan,
+    memory::{Budget, Memory},
+};
+use detcd_runtime_sim::{Concern, Rng};
+
+/// Thousandths of the seeds whose small values leave the heap.
+const COLD_PERMILLE: u64 = 350;
+/// The size of an empty keyspace in the quota.
+const EMPTY_BYTES: u64 = 4 * 4096;
+
+pub fn add_to_some(plan: &mut Plan) {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 420);
+    if !rng.permille(COLD_PERMILLE) {
+        return;
+    }
+    let settings = &mut plan.settings;
+    settings.relocation_batch = *rng.pick(&[3, 16, 64]);
+    // With the higher one, a keyspace can grow past it and shrink again.
+    settings.memory.cold_from_bytes = *rng.pick(&[0, 0, 1_000, 20_000]);
+    if rng.permille(400) {
+        return;
+    }
+    // Plans with few checkpoints expect that a member which lags gets entries.
+    let has_snapshots = settings.snapshot_count <= 40;
+    let mut budget = Budget {
+        index_bytes: Memory::PLENTY,
+        hot_bytes: *rng.pick(&[500, 3_000, 20_000]),
+        log_bytes: if has_snapshots { *rng.pick(&[0, 2_000, Memory::PLENTY]) } else { Memory::PLENTY },
+        checkpoint_entries: *rng.pick(&[0, Memory::PLENTY]),
+    };
+    if let Ok(quota @ 1..) = u64::try_from(settings.quota_bytes) {
+        // The memory takes the place of the quota. A record needs about half as much again of it.
+        budget.index_bytes = (quota - EMPTY_BYTES) * 3 / 2;
+        settings.quota_bytes *= 100;
+    }
+    settings.memory.budget = Some(budget);
+}
