@@ -3,7 +3,7 @@ use crate::{ClusterId, Limits, MemberId, MemoryBudget, SeededBugs, Span};
 use alloc::{string::String, vec::Vec};
 
 /// A smaller keyspace saves too little memory for the risk of waiting for the disk.
-pub const COLD_FROM_BYTES: u64 = 32 << 20;
+pub const COLD_FROM_BYTES: u64 = 64 << 20;
 
 /// One member of the cluster as the replicated state knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,8 +102,10 @@ pub struct Config {
     pub compaction_pause: Span,
     /// Records that are visited in one turn while values move to a file; at least 1. Writes earn further ones.
     pub relocation_batch: usize,
-    /// From this size of the keyspace on, in bytes, small values leave the heap as large ones do. `None` in recordings of
-    /// versions that kept them there.
+    /// Time between two slices of a compaction or relocation while clients write, beside the work that writes earn.
+    pub upkeep_pause: Span,
+    /// From this size of the keyspace on, in bytes, small values leave the heap as large ones do: those of past revisions,
+    /// and current ones once they alone have this size. `None` in recordings of versions that kept them all.
     pub cold_from_bytes: Option<u64>,
     /// `None` without a memory limit.
     pub memory: Option<MemoryBudget>,
@@ -158,6 +160,7 @@ impl Config {
             compaction_batch: 1000,
             compaction_pause: Span::ZERO,
             relocation_batch: 128,
+            upkeep_pause: Span::millis(1),
             cold_from_bytes: Some(COLD_FROM_BYTES),
             memory: None,
             learner_reads: false,

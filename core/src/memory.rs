@@ -47,13 +47,20 @@ impl MemoryBudget {
     }
 
     pub fn is_index_full(&self, keyspace: &Keyspace) -> bool {
-        keyspace.index_bytes() >= self.index
+        reaches(keyspace, self.index)
     }
 
     /// Whether an alarm can be cleared.
     pub fn index_has_room(&self, keyspace: &Keyspace) -> bool {
-        keyspace.index_bytes() < self.index - self.index / 100 * ROOM_PERCENT
+        !reaches(keyspace, self.index - self.index / 100 * ROOM_PERCENT)
     }
+}
+
+/// Whether the index has this size. A compaction leaves the tombstones of its own revision, and under NOSPACE there may be
+/// no later one to compact. So they do not count.
+fn reaches(keyspace: &Keyspace, bytes: u64) -> bool {
+    let (all, records) = (keyspace.index_bytes(), keyspace.records().max(1) as u64);
+    all >= bytes && all - all / records * keyspace.changes_at_bound() as u64 >= bytes
 }
 
 crate::saved::saved!(struct MemoryBudget { limit, index, hot, log, checkpoint_entries });

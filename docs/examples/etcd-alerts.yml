@@ -50,6 +50,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its space"
+      - alert: EtcdMemoryLow
+        expr: etcd_server_memory_index_bytes / (etcd_server_memory_index_limit_bytes > 0) > 0.9
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "keys and revisions at {{ $labels.instance }} have used {{ $value | humanizePercentage }} of their memory"
       - alert: EtcdAlarm
         expr: etcd_debugging_server_alarms > 0
         labels: { severity: critical }

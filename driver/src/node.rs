@@ -241,7 +241,7 @@ async fn assemble<R: Runtime>(
         config: node.0.config.clone(),
     };
     start_snapshot_transfer(&node, &executor, &checkpoints);
-    rt.spawn_pinned("checkpoint-writer", checkpoint_writer::run(checkpoints));
+    rt.spawn_background("checkpoint-writer", checkpoint_writer::run(checkpoints));
     rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
     if let Some(budget) = node.config().memory {
         rt.spawn_pinned("memory-watch", memory::watch(node.clone(), budget, inbox.clone()));

@@ -51,6 +51,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
     /// Like `spawn`, but on a dedicated thread where there are threads: the task may block on the disk.
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
+    /// Like `spawn_pinned`, for long work that lets other threads go first when the cores are busy.
+    fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_pinned(name, task);
+    }
     fn disk(&self) -> &Self::Disk;
     fn net(&self) -> &Self::Net;
     fn log(&self, level: Level, line: Line);

@@ -106,6 +106,13 @@ impl Runtime for Tokio {
         }
     }
 
+    fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_pinned(name, async {
+            threads::lower_priority();
+            task.await;
+        });
+    }
+
     fn disk(&self) -> &DataDir {
         &self.0.disk
     }

@@ -87,6 +87,14 @@ pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'stati
     Ok(())
 }
 
+/// Lets the other threads go before this one. It still gets a tenth of a busy core, so its work ends.
+pub fn lower_priority() {
+    // Elsewhere the call would lower the whole process. Without it, requests are only a little slower.
+    if cfg!(target_os = "linux") {
+        rustix::process::nice(10).ok();
+    }
+}
+
 /// Work on more bytes than this would hold up the other connections of a reactor.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 

@@ -3,7 +3,7 @@ use super::{Image, Loader, LogPosition, View, adopt::permissive_config, testing:
 use crate::{
     KeyRange, SeededBugs,
     state::State,
-    store::{ColdRecords, Holder, Keyspace, Packer, Record, Store},
+    store::{ColdRecords, Holder, Keyspace, Packer, Record, Relocating, Store},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
@@ -42,6 +42,7 @@ enum Op {
     /// Freezes the state for a spill file.
     BeginSpill,
     Spilled,
+    KeepLive(bool),
     MoveStep(Holder, usize),
     Restart {
         all: bool,
@@ -61,6 +62,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => any::<bool>().prop_map(|all| Op::Done { all }),
         1 => Just(Op::BeginSpill),
         1 => Just(Op::Spilled),
+        1 => any::<bool>().prop_map(Op::KeepLive),
         3 => (1..90usize).prop_map(|visits| Op::MoveStep(Holder::Checkpoint, visits)),
         2 => (1..90usize).prop_map(|visits| Op::MoveStep(Holder::Spill, visits)),
         1 => any::<bool>().prop_map(|all| Op::Restart { all }),
@@ -76,6 +78,7 @@ struct World {
     spilling: Option<Keyspace>,
     files: Vec<Arc<()>>,
     next_value: u32,
+    keeps_live: bool,
 }
 
 impl World {
@@ -87,6 +90,7 @@ impl World {
             spilling: None,
             files: Vec::new(),
             next_value: 0,
+            keeps_live: false,
         }
     }
 
@@ -119,6 +123,7 @@ impl World {
                 }
             }
             Op::BeginSpill => self.spilling = Some(self.store.keyspace().clone()),
+            Op::KeepLive(keeps) => self.keeps_live = keeps,
             Op::Spilled => {
                 let Some(keyspace) = self.spilling.take() else { return };
                 let (mut file, mut packer) = (Vec::new(), Packer::new(true));
@@ -150,7 +155,11 @@ impl World {
     }
 
     fn relocate(&mut self, holder: Holder, cold: ColdRecords) {
-        self.store.relocate(holder, cold, 2 * self.store.keyspace().records());
+        self.store.relocate(
+            holder,
+            cold,
+            Relocating { visits: 2 * self.store.keyspace().records(), keeps_live: self.keeps_live },
+        );
     }
 
     fn file(&mut self, keyspace: Keyspace, all: bool) -> (Bytes, Packer) {
@@ -177,6 +186,8 @@ impl World {
             || pairs(&self.store) != pairs(&self.copying)
             || self.store.keyspace().hash_kv(0) != self.copying.keyspace().hash_kv(0)
             || self.store.keyspace().compaction_hashes() != self.copying.keyspace().compaction_hashes()
+            || self.store.keyspace().live_bytes()
+                != pairs(&self.store).iter().map(Record::stored_len).sum::<u64>()
             || self.store.keyspace().index_bytes() != self.copying.keyspace().index_bytes()
     }
 }
@@ -195,7 +206,7 @@ proptest! {
         while !world.store.compact_step(usize::MAX) {}
         world.run(Op::Take);
         world.run(Op::MoveStep(Holder::Spill, usize::MAX));
-        world.spilling = None;
+        (world.spilling, world.keeps_live) = (None, false);
         world.run(Op::Done { all });
         while !world.store.relocate_step(Holder::Checkpoint, 7, 0) {}
         let newest = world.files.pop().expect("written just now");
@@ -318,4 +329,14 @@ fn the_next_checkpoint_shares_the_heads_of_the_last() {
     let most_gone = key_after_checkpoint(&[&[Op::Fill(60)][..], &compact].concat());
     assert_eq!(first.key().as_ptr(), few_gone.key().as_ptr());
     assert_ne!(first.key().as_ptr(), most_gone.key().as_ptr(), "the heads of removed records would stay");
+}
+
+#[test]
+fn current_small_values_can_stay_on_the_heap() {
+    let mut world = World::new(SeededBugs::NONE);
+    let puts = [(1, 10), (1, 10), (2, 3_000)].map(|(key, len)| Op::Put { key, len });
+    let moves = [Op::KeepLive(true), Op::Take, Op::Done { all: true }, Op::MoveStep(Holder::Checkpoint, 6)];
+    puts.into_iter().chain(moves).for_each(|op| world.run(op));
+    let is_cold = |key, at| world.store.keyspace().get(&[b'k', key], at).expect("put above").is_cold();
+    assert_eq!([is_cold(1, 2), is_cold(1, 0), is_cold(2, 0)], [true, false, true]);
 }

@@ -6,7 +6,18 @@ use super::encoded::SHARED_BYTES;
 use crate::store::Record;
 use core::hint::black_box;
 
-const BATCH: usize = 16;
+const BATCH: usize = 32;
+/// The length of a line in the processor's cache.
+const LINE: usize = 64;
+/// Behind so many lines in a row, the processor fetches the next ones by itself.
+const LINES: usize = 6;
+
+/// Reads a byte of each of the first lines.
+#[inline]
+fn touch(bytes: &[u8]) -> u8 {
+    let Some(last) = bytes.len().checked_sub(1) else { return 0 };
+    (0..LINES).fold(0, |sum, line| sum ^ bytes[last.min(line * LINE)])
+}
 
 pub struct Ahead<'a, I> {
     records: I,
@@ -26,16 +37,15 @@ impl<'a, I: Iterator<Item = &'a Record>> Iterator for Ahead<'a, I> {
     fn next(&mut self) -> Option<&'a Record> {
         if self.used == BATCH {
             self.batch.fill_with(|| self.records.next());
-            for record in self.batch.iter().flatten() {
-                black_box(record.key().first().copied());
-            }
-            // The head of a cold record says where its value is.
-            for record in self.batch.iter().flatten().filter(|_| self.with_values) {
-                let value = record.unverified_value();
+            let records = self.batch.iter().flatten();
+            // Each loop is short, and needs what the one before it has fetched.
+            records.clone().for_each(|record| record.fetch());
+            records.clone().for_each(|record| record.fetch_cold());
+            if self.with_values {
+                let all = self.batch.map(|record| record.map_or(&[][..], Record::encoded_bytes));
                 // A longer value is shared and not read, and touching it could wait for the disk.
-                if value.len() < SHARED_BYTES {
-                    black_box((value.first().copied(), value.last().copied()));
-                }
+                let short = all.into_iter().filter(|bytes| bytes.len() < SHARED_BYTES);
+                black_box(short.fold(0, |sum, bytes| sum ^ touch(bytes)));
             }
             self.used = 0;
         }

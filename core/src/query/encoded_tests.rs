@@ -33,7 +33,7 @@ fn long_keys_do_not_pile_up_in_the_open_chunk() {
         answer.pair(view.keyspace.get(&key, 0).expect("it was put"), true);
         assert!(answer.open.len() < CHUNK_BYTES);
     }
-    assert!(answer.into_chunks().iter().map(Bytes::len).sum::<usize>() > 3 * key.len());
+    assert!(answer.encoded_len() > 3 * key.len());
 }
 
 fn request() -> impl Strategy<Value = RangeRequest> {

@@ -14,6 +14,7 @@ use super::{
     reads::Reads,
     space::Space,
     storage::StorageVersion,
+    upkeep::Pacing,
 };
 use crate::{
     Config, Effects, Moment, Note, Rng, SeededBug, Span,
@@ -218,6 +219,7 @@ impl Replica {
             compactions: Vec::new(),
             compaction_due: now,
             compaction_left: 0,
+            pacing: Pacing::default(),
             is_disk_full: false,
             changes: Vec::new(),
             replies: Vec::new(),

@@ -5,7 +5,7 @@
 use super::{Replica, checkpoints::LOG_SHARE};
 use crate::{
     Effect, Effects, Moment, Note,
-    store::{ColdRecords, Holder, Keyspace},
+    store::{ColdRecords, Holder, Keyspace, Relocating},
 };
 use alloc::boxed::Box;
 
@@ -88,7 +88,8 @@ impl Replica {
 
     fn relocate(&mut self, holder: Holder, cold: ColdRecords) {
         let visits = if self.is_old_recording() { cold.len() } else { self.visits() };
-        self.state.store.relocate(holder, cold, visits);
+        let keeps_live = !self.config.has_small_values_cold(self.keyspace().live_bytes());
+        self.state.store.relocate(holder, cold, Relocating { visits, keeps_live });
     }
 
     /// A relocation walks both trees.
@@ -102,13 +103,13 @@ impl Replica {
     }
 
     /// Makes a slice of the records cold that a file has. Writes earn enough to end before the next file is due.
-    pub(super) fn continue_relocation(&mut self) {
+    pub(super) fn continue_relocation(&mut self, has_slice: bool) {
         let written = self.count_hot();
         let holders = [Holder::Spill, Holder::Checkpoint];
         let Some(holder) = holders.into_iter().find(|holder| self.state.store.is_relocating(*holder)) else {
             return;
         };
-        let batch = self.config.relocation_batch;
+        let batch = if has_slice { self.config.relocation_batch } else { 0 };
         if self.is_old_recording() {
             let visits = if written > 0 && self.config.limits.upkeep > 0 { usize::MAX } else { batch };
             self.is_dirty |= self.state.store.relocate_step(holder, visits, self.changes.len());
@@ -119,9 +120,11 @@ impl Replica {
         let period = self.config.memory.map_or(next_checkpoint, |budget| next_checkpoint.min(budget.hot));
         let earned = (self.visits() as u64).saturating_mul(written) / period.max(1);
         let visits = batch.saturating_add(usize::try_from(earned).unwrap_or(usize::MAX));
-        self.state.store.relocate_step(holder, visits, self.changes.len());
-        // The last published view would keep the old trees beside the new ones.
-        self.is_dirty = true;
+        if has_slice || written > 0 {
+            self.state.store.relocate_step(holder, visits, self.changes.len());
+            // The last published view would keep the old trees beside the new ones.
+            self.is_dirty = true;
+        }
     }
 
     /// Whether a checkpoint may wait no longer, although the log is still small beside the last one.
@@ -156,7 +159,7 @@ impl Replica {
     /// Looks at the pace of writes now and then, while the hot values are worth a file.
     fn has_slowed(&mut self, now: Moment) -> bool {
         let hot = self.memory.hot;
-        let is_worth = self.config.has_small_values_cold(self.keyspace().bytes_total().min(2 * hot));
+        let is_worth = self.config.has_small_values_cold(self.keyspace().bytes_total().min(8 * hot));
         let next = is_worth.then(|| (now + self.config.election_timeout.times(LOOK_TIMEOUTS), hot));
         match self.memory.look.filter(|_| is_worth) {
             Some((at, _)) if now < at => false,
@@ -206,11 +209,10 @@ impl Replica {
     pub(super) fn check_memory(&mut self, now: Moment) {
         let Some(budget) = self.config.memory else { return };
         let is_index_full = budget.is_index_full(self.keyspace());
-        if (is_index_full || self.memory.is_tight)
-            && self.changes.iter().any(|change| !change.is_delete())
-            && self.raise_no_space(now)
-            && is_index_full
-        {
+        let is_full = is_index_full || self.memory.is_tight;
+        let is_raised =
+            is_full && self.changes.iter().any(|change| !change.is_delete()) && self.raise_no_space(now);
+        if is_raised && is_index_full {
             self.notes.push(Note::IndexFull { used: self.keyspace().index_bytes(), limit: budget.limit });
         }
     }

@@ -66,6 +66,7 @@ use proposals::Proposals;
 use publish::Publish;
 use reads::Reads;
 use space::Space;
+use upkeep::Pacing;
 
 #[derive(Clone, Debug)]
 pub struct Replica {
@@ -110,6 +111,7 @@ pub struct Replica {
     compaction_due: Moment,
     /// Records that a compaction may visit before that.
     compaction_left: usize,
+    pacing: Pacing,
 
     /// The disk has no space for the log.
     is_disk_full: bool,

@@ -1,5 +1,5 @@
 //! See [`crate::saved`]: a member between two turns.
-use super::{Replica, memory::Memory};
+use super::{Replica, memory::Memory, upkeep::Pacing};
 use crate::{
     RaftStatus, Reply, StateUpdate, Ticket,
     raft::Status,
@@ -40,6 +40,7 @@ impl Saved for Replica {
             compactions,
             compaction_due,
             compaction_left,
+            pacing,
             is_disk_full,
             // These fields are empty at the end of every turn.
             changes: _,
@@ -93,6 +94,7 @@ impl Saved for Replica {
         update.as_ref().map(|update| update.raft_status).save(to);
         to.field("first_election", first_election);
         to.field("memory", memory);
+        to.field("pacing", pacing);
     }
 
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
@@ -135,6 +137,7 @@ impl Saved for Replica {
             is_halted: Saved::load(from)?,
             is_replaying: Saved::load(from)?,
             compaction_left: from.since(2)?,
+            pacing: Pacing::default(),
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
@@ -148,6 +151,7 @@ impl Saved for Replica {
         }
         replica.first_election = from.since(2)?;
         replica.memory = from.since(3)?;
+        replica.pacing = from.since(3)?;
         Ok(replica)
     }
 }

@@ -39,8 +39,7 @@ impl Replica {
         self.notice_failed_transfer();
         self.confirm_reads();
         self.reply_to_reads(now);
-        self.continue_compaction(now);
-        self.continue_relocation();
+        self.continue_upkeep(now);
         self.check_memory(now);
         self.check_space(now);
     }

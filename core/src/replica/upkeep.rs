@@ -7,11 +7,33 @@
 use super::Replica;
 use crate::{Moment, SeededBug, store::Holder};
 
+/// Slices in a row would keep a core busy that the requests need. So they pause while clients write.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pacing {
+    next_slice: Moment,
+    /// Until then, clients count as writing.
+    busy_until: Moment,
+}
+
 impl Replica {
+    /// Does the work that the writes of this turn have earned, and a slice if one is due.
+    pub(super) fn continue_upkeep(&mut self, now: Moment) {
+        let pause = self.config.upkeep_pause;
+        if !self.changes.is_empty() {
+            self.pacing.busy_until = now + pause.times(2);
+        }
+        let has_slice = self.pacing.next_slice <= now;
+        if has_slice && now < self.pacing.busy_until {
+            self.pacing.next_slice = now + pause;
+        }
+        self.continue_compaction(now, has_slice);
+        self.continue_relocation(has_slice);
+    }
+
     /// Removes a slice of the records that compactions have made unreadable, and answers clients that wait for the end.
-    pub(super) fn continue_compaction(&mut self, now: Moment) {
+    fn continue_compaction(&mut self, now: Moment, has_slice: bool) {
         if self.state.store.is_compacting() {
-            self.compact_slice(now);
+            self.compact_slice(now, has_slice);
         }
         let done = self.state.store.compacted_physically();
         let mut at = 0;
@@ -29,7 +51,7 @@ impl Replica {
         if self.config.bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { self.config.limits.upkeep }
     }
 
-    fn compact_slice(&mut self, now: Moment) {
+    fn compact_slice(&mut self, now: Moment, has_slice: bool) {
         let limits = self.config.limits;
         if self.compaction_left == 0 && self.compaction_due <= now {
             self.compaction_left = self.config.compaction_batch;
@@ -39,7 +61,8 @@ impl Replica {
         let written: usize = self.changes.iter().map(|change| change.record.visits()).sum();
         let earned = written.saturating_mul(self.work_per_write());
         self.compaction_left = self.compaction_left.saturating_add(earned);
-        let mut slice = self.compaction_left.min(earned.max(limits.compaction_slice));
+        let mut slice =
+            self.compaction_left.min(earned.max(if has_slice { limits.compaction_slice } else { 0 }));
         if slice == 0 {
             return;
         }
@@ -63,7 +86,7 @@ impl Replica {
 
     /// When the next slice of a compaction or a relocation is due.
     pub(super) fn upkeep_due(&self, now: Moment) -> Option<Moment> {
-        let store = &self.state.store;
+        let (store, now) = (&self.state.store, now.max(self.pacing.next_slice));
         let is_relocating = store.is_relocating(Holder::Checkpoint) || store.is_relocating(Holder::Spill);
         if is_relocating || store.is_compacting() && self.compaction_left > 0 {
             return Some(now);
@@ -71,3 +94,5 @@ impl Replica {
         store.is_compacting().then_some(self.compaction_due.max(now))
     }
 }
+
+crate::saved::saved!(struct Pacing { next_slice, busy_until });

@@ -45,6 +45,8 @@ pub(super) struct Block {
     starts: Arc<[u32]>,
     /// The revision of the first record that is not absent.
     first: (i64, i64),
+    /// The main revision of the first head, if each head has the next one. That is usual until a compaction.
+    dense_from: Option<i64>,
     /// For seeded bugs: rows are not verified.
     pub is_trusted: bool,
 }
@@ -53,7 +55,12 @@ impl Block {
     #[inline]
     pub fn row(&self, nth: u16, len: usize, in_order: bool) -> &[u8] {
         let file = if in_order || len >= LONG_ROW { &self.file.in_order } else { &self.file.at_random };
-        &file[self.base + self.places[usize::from(nth)] as usize..][..len]
+        &file[self.base + self.place(nth) as usize..][..len]
+    }
+
+    #[inline]
+    pub fn place(&self, nth: u16) -> u32 {
+        self.places[usize::from(nth)]
     }
 
     pub fn share(&self, value: &[u8]) -> Bytes {
@@ -75,10 +82,8 @@ impl Block {
     }
 
     fn find(self: &Arc<Block>, revision: (i64, i64)) -> Option<Record> {
-        // Most revisions have one change, and follow each other.
-        let guess = usize::try_from(revision.0 - self.first.0).unwrap_or(usize::MAX);
-        if self.starts.get(guess).is_some_and(|start| self.revision_at(*start) == revision) {
-            return self.record(guess);
+        if let (Some(from), (main, 0)) = (self.dense_from, revision) {
+            return self.record(usize::try_from(main - from).ok().filter(|nth| *nth < self.starts.len())?);
         }
         self.record(self.starts.binary_search_by_key(&revision, |start| self.revision_at(*start)).ok()?)
     }
@@ -159,9 +164,12 @@ impl Packer {
 
     fn close(&mut self) {
         let Some(base) = self.open.iter().map(|(_, offset)| *offset).min() else { return };
-        let starts = self.open.iter().map(|(start, _)| *start).collect();
+        let starts: Arc<[u32]> = self.open.iter().map(|(start, _)| *start).collect();
         let places = self.open.drain(..).map(|(_, offset)| (offset - base) as u32).collect();
-        self.push(self.heads[..].into(), starts, 0, base, places);
+        let revision = |start: &u32| Head::of(&self.heads[*start as usize..]).revision();
+        let from = revision(&starts[0]).0;
+        let is_dense = starts.iter().zip(from..).all(|(start, main)| revision(start) == (main, 0));
+        self.push(self.heads[..].into(), starts, is_dense.then_some(from), base, places);
         self.heads.clear();
     }
 
@@ -181,7 +189,7 @@ impl Packer {
                     places[usize::from(nth)] = kept.min(places[usize::from(nth)]);
                 }
             }
-            self.push(old.heads.clone(), old.starts.clone(), first.into(), base, places.into());
+            self.push(old.heads.clone(), old.starts.clone(), old.dense_from, base, places.into());
         }
         for (nth, offset) in run.drain(..) {
             self.begin_head(offset);
@@ -190,13 +198,20 @@ impl Packer {
         self.run = run;
     }
 
-    /// `first`: the number of the first record that is not absent.
-    fn push(&mut self, heads: Arc<[u8]>, starts: Arc<[u32]>, first: usize, base: u64, places: Box<[u32]>) {
+    fn push(
+        &mut self,
+        heads: Arc<[u8]>,
+        starts: Arc<[u32]>,
+        dense_from: Option<i64>,
+        base: u64,
+        places: Box<[u32]>,
+    ) {
+        let first = places.iter().position(|place| *place != ABSENT).expect("a block has a record");
         let first = Head::of(&heads[starts[first] as usize..]).revision();
         // A file with such an offset cannot be mapped.
         let base = usize::try_from(base).unwrap_or(usize::MAX);
         let file = self.no_file.clone();
-        self.blocks.push(Block { heads, file, base, places, starts, first, is_trusted: false });
+        self.blocks.push(Block { heads, file, base, places, starts, first, dense_from, is_trusted: false });
     }
 
     pub fn is_empty(&self) -> bool {

@@ -79,10 +79,16 @@ impl Store {
             .collect();
         let is_last = slice.len() == len;
         for record in slice {
+            let survives = keyspace.survives(&record, bound);
+            // The search for the last bound is not repeated: it takes most of the time.
+            let is_hashed = |job: &Job| match job.bound == bound {
+                true => record.mod_revision() > job.previous || survives && !record.is_tombstone(),
+                false => keyspace.is_hashed_by_compaction(&record, job.previous, job.bound),
+            };
             for job in jobs.iter_mut().skip(unhashed) {
                 if job.is_whole
                     && record.mod_revision() <= job.bound
-                    && keyspace.is_hashed_by_compaction(&record, job.previous, job.bound)
+                    && is_hashed(job)
                     && !(self.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
                 {
                     job.sum.feed(&record, &mut self.scratch);
@@ -90,9 +96,7 @@ impl Store {
             }
             let (main, sub) = record.revision();
             next = (main, sub + 1);
-            if !keyspace.survives(&record, bound)
-                || (self.bugs.has(SeededBug::TombstoneAtCompactRev) && record.is_tombstone())
-            {
+            if !survives || (self.bugs.has(SeededBug::TombstoneAtCompactRev) && record.is_tombstone()) {
                 keyspace.remove(&record);
             }
         }

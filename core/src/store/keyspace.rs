@@ -24,6 +24,7 @@ pub struct Keyspace {
     pub(super) compacted: i64,
     pub(super) bytes: u64,
     pub(super) index_bytes: u64,
+    pub(super) live_bytes: u64,
     pub(super) compactions: Arc<Compactions>,
     pub(super) bugs: SeededBugs,
 }
@@ -51,6 +52,7 @@ impl Default for Keyspace {
             compacted: -1,
             bytes: 0,
             index_bytes: 0,
+            live_bytes: 0,
             compactions: Arc::default(),
             bugs: SeededBugs::NONE,
         }
@@ -100,6 +102,11 @@ impl Keyspace {
     /// compaction has come, so nothing replicated may depend on it.
     pub fn bytes_total(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of [`Keyspace::bytes_total`] that the pairs of the newest state take.
+    pub fn live_bytes(&self) -> u64 {
+        self.live_bytes
     }
 
     /// An estimate of the memory that the keyspace needs without its values, in bytes. It differs between members as
@@ -194,6 +201,12 @@ impl Keyspace {
         changes.map(|(change, ())| &change.0).filter(visible)
     }
 
+    /// The number of changes at the revision of the last compaction.
+    pub fn changes_at_bound(&self) -> usize {
+        let upto = |main| move |change: &ByRevision| change.0.mod_revision() <= main;
+        self.log.range(upto(self.compacted - 1), upto(self.compacted)).len()
+    }
+
     /// The pair as it was before the revision of this change, unless there was none or it is compacted. As in etcd, a
     /// put that creates its key has none, even where the same revision deleted an older one.
     pub fn prev(&self, record: &Record) -> Option<&Record> {
@@ -226,12 +239,15 @@ impl Keyspace {
     /// Adds one more change, after all others.
     pub(super) fn add(&mut self, record: Record) {
         let version = if record.is_tombstone() { Version::Past } else { Version::Live };
+        let len = record.stored_len();
         self.history.insert_after(ByKey(record.clone()), version, |before, version| {
-            if before.0.key() == record.key() {
+            if *version == Version::Live && before.0.key() == record.key() {
                 *version = Version::Past;
+                self.live_bytes -= before.0.stored_len();
             }
         });
-        self.bytes += record.stored_len();
+        self.live_bytes += if version == Version::Live { len } else { 0 };
+        self.bytes += len;
         self.index_bytes += record.index_len();
         self.log.insert(ByRevision(record), ());
     }
@@ -254,16 +270,17 @@ impl Keyspace {
         versions.sort_unstable_by(|(a, one), (b, other)| {
             a.cmp(b).then_with(|| (one.key(), one.revision()).cmp(&(other.key(), other.revision())))
         });
-        let mut versions = versions.into_iter().peekable();
+        let (mut versions, mut live_bytes) = (versions.into_iter().peekable(), bytes);
         self.history = Tree::of_ascending(core::iter::from_fn(|| {
             let (head, record) = versions.next()?;
             let is_past = record.is_tombstone()
                 || versions
                     .peek()
                     .is_some_and(|(next_head, next)| *next_head == head && next.key() == record.key());
+            live_bytes -= if is_past { record.stored_len() } else { 0 };
             Some((ByKey(record.clone()), if is_past { Version::Past } else { Version::Live }))
         }));
-        (self.bytes, self.index_bytes) = (bytes, index_bytes);
+        (self.bytes, self.index_bytes, self.live_bytes) = (bytes, index_bytes, live_bytes);
     }
 
     /// Whether reading at this revision reads the newest state.

@@ -28,7 +28,7 @@ pub use encode::{EncodedKv, field_len};
 pub use hash::Hashing;
 pub use keyspace::Keyspace;
 pub use record::{CHANGED_VALUE, Record};
-pub use relocate::Holder;
+pub use relocate::{Holder, Relocating};
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
 pub use write::{Store, Write};
 

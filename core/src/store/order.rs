@@ -4,7 +4,7 @@ use super::{
     head::Head,
     tree::{Key, Probe},
 };
-use core::cmp::Ordering;
+use core::{cmp::Ordering, hint::black_box};
 
 /// A record in the history, ordered by key, then by revision.
 #[derive(Clone, Debug)]
@@ -17,6 +17,9 @@ impl Key for ByKey {
     }
     fn fetch(&self) {
         self.0.fetch();
+    }
+    fn touch(&self) {
+        black_box(self.0.is_cold());
     }
 }
 
@@ -70,6 +73,9 @@ pub(super) struct ByRevision(pub Record);
 
 impl Key for ByRevision {
     type Head = ();
+    fn fetch(&self) {
+        self.0.fetch();
+    }
 }
 
 impl Ord for ByRevision {

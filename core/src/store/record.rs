@@ -113,13 +113,37 @@ impl Record {
         matches!(self.0, Body::Cold { .. })
     }
 
+    /// Whether the value is small and on the heap.
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self.0, Body::Whole(_))
+    }
+
     /// Reads the reference count that a clone changes.
-    pub(super) fn fetch(&self) {
+    #[inline]
+    pub(crate) fn fetch(&self) {
         black_box(match &self.0 {
             Body::Whole(whole) => whole.slice.len(),
             Body::Split(split) => Arc::strong_count(split),
             Body::Cold { block, .. } => Arc::strong_count(block),
         });
+    }
+
+    /// Reads the head of a cold record and the place of its row, which [`Record::fetch`] does not reach.
+    #[inline]
+    pub(crate) fn fetch_cold(&self) {
+        if let Body::Cold { block, at, nth } = &self.0 {
+            black_box((block.heads.get(*at as usize).copied(), block.place(*nth)));
+        }
+    }
+
+    /// The memory that an encoding of this record reads, without verifying it.
+    #[inline]
+    pub(crate) fn encoded_bytes(&self) -> &[u8] {
+        match &self.0 {
+            Body::Whole(whole) => &whole.slice,
+            Body::Split(split) => &split.value,
+            Body::Cold { .. } => self.unverified_row(false).map_or(&[], |row| row.bytes),
+        }
     }
 
     /// Bytes that begin with the head.

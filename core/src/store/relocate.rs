@@ -6,6 +6,7 @@
 //! that readers still hold, and in revisions that a compaction is about to remove.
 use super::{
     ColdRecords, Keyspace, Record, Store,
+    keyspace::Version,
     order::{ByKey, ByRevision},
 };
 use crate::{
@@ -22,9 +23,18 @@ pub enum Holder {
     Spill,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct Relocating {
+    /// The relocation ends with this many visits.
+    pub visits: usize,
+    /// Reads of the newest state still find small values on the heap, which is faster.
+    pub keeps_live: bool,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Relocation {
     cold: ColdRecords,
+    keeps_live: bool,
     walk: Walk,
     /// The visits until the end. Only they decide how many turns it takes, so a replay without the file takes as many.
     left: usize,
@@ -39,16 +49,21 @@ enum Walk {
 }
 
 impl Store {
-    /// Replaces records by these from now on, a few with each [`Store::relocate_step`], within so many `visits`. Ends an
+    /// Replaces records by these from now on, a few with each [`Store::relocate_step`]. Ends an
     /// earlier relocation to a file of this kind: the newer one has every value that still needs it.
-    pub fn relocate(&mut self, holder: Holder, mut cold: ColdRecords, visits: usize) {
+    pub fn relocate(&mut self, holder: Holder, mut cold: ColdRecords, how: Relocating) {
         if self.bugs.has(SeededBug::MovedValuesUnverified) {
             cold.trust(|_| true);
         } else if self.bugs.has(SeededBug::ValuesMovedInOrder) {
             cold.trust(|revision| self.keyspace.has_change_at(revision));
         }
         let walk = cold.span().map_or(Walk::Done, |[(main, sub), _]| Walk::Log((main, sub - 1)));
-        *self.relocation_mut(holder) = (!cold.is_empty()).then_some(Relocation { cold, walk, left: visits });
+        *self.relocation_mut(holder) = (!cold.is_empty()).then_some(Relocation {
+            cold,
+            keeps_live: how.keeps_live,
+            walk,
+            left: how.visits,
+        });
     }
 
     pub fn is_relocating(&self, holder: Holder) -> bool {
@@ -79,7 +94,7 @@ impl Store {
 
 impl Relocation {
     fn step(&mut self, Keyspace { log, history, .. }: &mut Keyspace, holder: Holder, mut visits: usize) {
-        let Relocation { cold, walk, .. } = self;
+        let Relocation { cold, walk, keeps_live, .. } = self;
         let Some([_, newest]) = cold.span() else { return };
         // A checkpoint that was done meanwhile must keep its records.
         let equal = |record: &Record| {
@@ -89,7 +104,7 @@ impl Relocation {
             let upto = |revision| move |change: &ByRevision| change.0.revision() <= revision;
             let (mut rank, end) = (log.rank(upto(last)), log.rank(upto(newest)));
             while rank < end && visits > 0 {
-                let visited = log.replace_keys(rank, visits, |change| equal(&change.0).map(ByRevision));
+                let visited = log.replace_keys(rank, visits, |change, ()| equal(&change.0).map(ByRevision));
                 (rank, visits) = (rank + visited, visits - visited);
             }
             let last = rank.checked_sub(1).and_then(|rank| log.nth(rank)).filter(|_| rank < end);
@@ -100,7 +115,10 @@ impl Relocation {
         {
             let mut rank = last.as_ref().map_or(0, |last| history.rank(last.place()));
             while rank < history.len() && visits > 0 {
-                let visited = history.replace_keys(rank, visits, |version| equal(&version.0).map(ByKey));
+                let visited = history.replace_keys(rank, visits, |ByKey(record), version| {
+                    let stays = *keeps_live && *version == Version::Live && record.is_whole();
+                    if stays { None } else { equal(record).map(ByKey) }
+                });
                 (rank, visits) = (rank + visited, visits - visited);
             }
             let last =
@@ -128,6 +146,11 @@ impl Saved for Relocation {
         self.left.save(to);
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        Ok(Relocation { cold: ColdRecords::default(), walk: Walk::Done, left: Saved::load(from)? })
+        Ok(Relocation {
+            cold: ColdRecords::default(),
+            keeps_live: false,
+            walk: Walk::Done,
+            left: Saved::load(from)?,
+        })
     }
 }

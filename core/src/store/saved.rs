@@ -39,7 +39,17 @@ impl Saved for Record {
 /// The history by key follows from that by revision.
 impl Saved for Keyspace {
     fn save(&self, to: &mut Writer<'_>) {
-        let Keyspace { history, log, revision, compacted, bytes, index_bytes: _, compactions, bugs } = self;
+        let Keyspace {
+            history,
+            log,
+            revision,
+            compacted,
+            bytes,
+            index_bytes: _,
+            live_bytes: _,
+            compactions,
+            bugs,
+        } = self;
         to.length_of("history", history.len());
         to.field("log", log);
         revision.save(to);
@@ -56,6 +66,7 @@ impl Saved for Keyspace {
             compacted: Saved::load(from)?,
             bytes: Saved::load(from)?,
             index_bytes: 0,
+            live_bytes: 0,
             compactions: Saved::load(from)?,
             bugs: Saved::load(from)?,
         };

@@ -15,6 +15,7 @@ mod replica_install;
 mod replica_large_requests;
 mod replica_leases;
 mod replica_members;
+mod replica_memory;
 mod replica_reads;
 mod replica_replay;
 mod replica_restored;

@@ -20,7 +20,7 @@ fn put(bytes: usize) -> InternalRaftRequest {
     InternalRaftRequest { put: Some(put), ..Default::default() }
 }
 
-fn compact(revision: i64) -> InternalRaftRequest {
+pub fn compact(revision: i64) -> InternalRaftRequest {
     let compaction = Some(CompactionRequest { revision, physical: false });
     InternalRaftRequest { compaction, ..Default::default() }
 }
@@ -31,7 +31,7 @@ fn alarm(member_id: u64) -> InternalRaftRequest {
 }
 
 impl OneMember {
-    fn with(members: u64, bugs: SeededBugs, edit: impl FnOnce(&mut Config)) -> OneMember {
+    pub fn with(members: u64, bugs: SeededBugs, edit: impl FnOnce(&mut Config)) -> OneMember {
         let mut config = OneMember::boot_with(members, bugs).config;
         edit(&mut config);
         let mut one = OneMember::start(config, Vec::new());
@@ -40,7 +40,7 @@ impl OneMember {
         one
     }
 
-    fn ask(&mut self, request: InternalRaftRequest) -> Result<(), ClientError> {
+    pub fn ask(&mut self, request: InternalRaftRequest) -> Result<(), ClientError> {
         self.turn(vec![Input::Propose { ticket: Ticket(1), request: Box::new(request) }]);
         assert_eq!(self.replies.len() + self.errors.len(), 1, "it is answered at once");
         self.replies.clear();
@@ -48,7 +48,7 @@ impl OneMember {
     }
 
     /// Takes the turns that are due in this time.
-    fn rest(&mut self, span: Span) {
+    pub fn rest(&mut self, span: Span) {
         let end = self.now + span;
         while self.now < end {
             self.now = (self.now + Span::millis(100)).min(end);
@@ -56,16 +56,16 @@ impl OneMember {
         }
     }
 
-    fn keyspace(&self) -> Keyspace {
+    pub fn keyspace(&self) -> Keyspace {
         self.replica.update().view.keyspace.clone()
     }
 
     /// Members with a NOSPACE alarm.
-    fn alarms(&self) -> Vec<u64> {
+    pub fn alarms(&self) -> Vec<u64> {
         self.replica.update().view.alarms.iter().map(|alarm| alarm.member_id).collect()
     }
 
-    fn noted(&self, word: &str) -> usize {
+    pub fn noted(&self, word: &str) -> usize {
         self.notes.iter().filter(|note| note.contains(word)).count()
     }
 }

@@ -127,8 +127,19 @@ fn the_recording_of_an_earlier_version_is_read() {
         });
         std::fs::write(FIXTURE, &files[0][0].1).unwrap();
     }
-    let file = std::fs::read(FIXTURE).expect("UPDATE=1 writes the file").into();
-    let mut replayer = Replayer::open(&file).unwrap();
+    let replayer = replayed(&std::fs::read(FIXTURE).expect("UPDATE=1 writes the file"));
+    assert!(replayer.replica().update().view.keyspace.get(b"k", 0).is_some());
+}
+
+/// A real server of layout 2 wrote it: twelve large values, which move to several checkpoints at the pace of that version.
+#[test]
+fn a_recording_with_large_values_of_an_earlier_version_is_read() {
+    let replayer = replayed(include_bytes!("layout-2.recording"));
+    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+}
+
+fn replayed(file: &[u8]) -> Replayer {
+    let mut replayer = Replayer::open(&file.to_vec().into()).unwrap();
     let mut turns = 0;
     while let Some(turn) = replayer.next_turn().unwrap() {
         let differences = replayer.replay(turn).unwrap().differences;
@@ -136,5 +147,5 @@ fn the_recording_of_an_earlier_version_is_read() {
         turns += 1;
     }
     assert!(turns > 5);
-    assert!(replayer.replica().update().view.keyspace.get(b"k", 0).is_some());
+    replayer
 }

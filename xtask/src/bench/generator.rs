@@ -19,7 +19,7 @@ pub fn load_of(row: &Row) -> &'static str {
         "get" => "get connections=10 clients=100",
         "get-serializable" => "serializable-get connections=10 clients=100",
         "txn" => "txn connections=10 clients=100",
-        "range" => "range connections=4 clients=8",
+        "range" | "keys-range" => "range connections=4 clients=8",
         "watch" => "watch connections=10 clients=1000",
         "watch-shared" => "watch connections=10 clients=10 per-stream=100",
         _ => "put connections=10 clients=100",

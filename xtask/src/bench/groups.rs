@@ -102,6 +102,9 @@ impl Bench {
         }
         for &row in rows {
             let values = match row.name {
+                "keys-range" => self.rounds(pair, |cluster| {
+                    self.generator.run(cluster, &format!("{} keys={keys}", load_of(row)))?.number("server-us")
+                }),
                 "compaction" => self.rounds(pair, |cluster| self.during_compaction(cluster, BESIDE, keys)),
                 "compaction-1000" => self.own_rounds(|| self.during_compaction(&pair[0], BESIDE_1000, keys)),
                 "checkpoint" => self.own_rounds(|| self.during_checkpoint(&pair[0], BESIDE, keys)),

@@ -73,6 +73,7 @@ pub const ROWS: &[Row] = &[
     row("keys-resident", "1 M keys: resident memory", "MB", Goal::Ratio(0.7), Group::Keys),
     row("keys-held", "1 M keys: not reclaimable", "MB", Goal::Ratio(0.4), Group::Keys),
     row("keys-start", "1 M keys: start after kill -9", "ms", Goal::Ratio(0.2), Group::Keys),
+    row("keys-range", "1 M keys: range of 1,000 from files", "µs CPU", Goal::None, Group::Keys),
     row("compaction", "put p99 in a compaction / quiet", "×", Goal::Own(1.2), Group::Keys),
     row("compaction-1000", "the same with 1,000 clients", "×", Goal::Own(1.2), Group::Keys),
     row("checkpoint", "put p99 in a checkpoint / quiet", "×", Goal::Own(1.2), Group::Keys),

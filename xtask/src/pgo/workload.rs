@@ -56,6 +56,11 @@ fn etcd(etcd: &Path, folder: &Path, generator: &Generator) -> Result<(), String>
         let load = format!("{} keys={KEYS} seconds={seconds}", load_of(row));
         generator.run(&one, &load).map_err(|error| format!("{}: {error}", row.title))?;
     }
+    println!("values in files");
+    generator.run(&one, &format!("{FILL} fill=0..{}", 4 * KEYS))?;
+    for request in ["get connections=10 clients=100", "range connections=4 clients=8"] {
+        generator.run(&one, &format!("{request} keys={KEYS} seconds=1"))?;
+    }
     println!("compaction, and a start with data");
     one.compact()?;
     one.end()?;

@@ -1,10 +1,10 @@
 //! Double-ended iteration over an interval.
 //!
-//! An iterator holds two ranks and the leaves that they are in. When a leaf is used up, the next one is found by its
-//! rank: a walk down the tree per leaf, and no stack.
+//! An iterator holds two ranks and the leaves that they are in. When a leaf is used up, the next one is its neighbour
+//! in the lowest branch, or is found by its rank: a walk down the tree per such branch, and no stack.
 use super::{
     Counted, Key, Probe,
-    node::{LeafPosition, Measure, Node},
+    node::{Child, LeafPosition, Measure, Node},
 };
 
 pub struct Iter<'a, K: Key, V> {
@@ -18,6 +18,8 @@ pub struct Iter<'a, K: Key, V> {
     end: usize,
     /// The front leaf and the first position in it not visited yet.
     front: Option<LeafPosition<'a, K, V>>,
+    /// The leaves behind the front one in its branch, once the iterator has left its first leaf.
+    neighbours: &'a [Child<K, V>],
     /// The back leaf and the number of positions in it not visited yet.
     back: Option<LeafPosition<'a, K, V>>,
 }
@@ -38,6 +40,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
             next,
             end: end.max(next),
             front: None,
+            neighbours: &[],
             back: None,
         }
     }
@@ -54,8 +57,25 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
             next,
             end: end.max(next),
             front: None,
+            neighbours: &[],
             back: None,
         }
+    }
+
+    /// The leaf with the next entry, and its position there.
+    fn next_leaf(&mut self) -> LeafPosition<'a, K, V> {
+        if self.front.is_none() {
+            return (self.select)(self.root, self.next);
+        }
+        let size = self.size;
+        let Some(at) = self.neighbours.iter().position(|child| size(child.measure) > 0) else {
+            self.neighbours = self.root.leaves_behind(self.next, size);
+            Node::fetch_leaves(self.neighbours, self.end - self.next, size, self.seen);
+            return (self.select)(self.root, self.next);
+        };
+        let leaf = &self.neighbours[at].node;
+        self.neighbours = &self.neighbours[at + 1..];
+        (self.select)(leaf, 0)
     }
 
     /// Skips the entries before a cut.
@@ -66,7 +86,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         let rank = (self.size)(self.root.rank(&before));
         if rank > self.next {
             self.next = rank.min(self.end);
-            self.front = None;
+            (self.front, self.neighbours) = (None, &[]);
         }
     }
 }
@@ -82,7 +102,7 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
             let at = from + leaf.values[from..].iter().position(|value| (self.seen)(value))?;
             Some((leaf, at))
         });
-        let (leaf, at) = in_leaf.unwrap_or_else(|| (self.select)(self.root, self.next));
+        let (leaf, at) = in_leaf.unwrap_or_else(|| self.next_leaf());
         self.front = Some((leaf, at + 1));
         self.next += 1;
         Some(leaf.entry(at))
@@ -91,7 +111,7 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
     fn nth(&mut self, n: usize) -> Option<Self::Item> {
         if n > 0 {
             self.next = self.next.saturating_add(n).min(self.end);
-            self.front = None;
+            (self.front, self.neighbours) = (None, &[]);
         }
         self.next()
     }

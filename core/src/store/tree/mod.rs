@@ -11,6 +11,7 @@ use core::{borrow::Borrow, fmt};
 
 mod ascending;
 mod iter;
+mod neighbours;
 mod node;
 mod search;
 #[cfg(test)]
@@ -175,11 +176,13 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Visits the keys from this rank on, at most `most` and up to the end of their leaf, and returns their number.
     /// `equal` may return a key that is equal and points to other memory, which replaces the visited one.
-    pub fn replace_keys(&mut self, rank: usize, most: usize, equal: impl Fn(&K) -> Option<K>) -> usize {
+    pub fn replace_keys(&mut self, rank: usize, most: usize, equal: impl Fn(&K, &V) -> Option<K>) -> usize {
         let (leaf, from) = self.root.select_item(rank);
         let keys = leaf.keys.iter().enumerate().skip(from).take(most);
         let visited = keys.len();
-        let replacements: Vec<(usize, K)> = keys.filter_map(|(at, key)| Some((at, equal(key)?))).collect();
+        keys.clone().for_each(|(_, key)| key.fetch());
+        let replacements: Vec<(usize, K)> =
+            keys.filter_map(|(at, key)| Some((at, equal(key, &leaf.values[at])?))).collect();
         // Looking first keeps a leaf without replacements from being copied.
         if !replacements.is_empty() {
             Node::replace_keys(&mut self.root, rank, replacements);

@@ -63,7 +63,9 @@ pub(super) struct Branch<K: Key, V> {
     /// nodes split or merge.
     pub firsts: Arc<[K]>,
     skip: usize,
-    heads: Arc<[K::Head]>,
+    /// Without a weak count, a full list has the size of a leaf's and shares the allocator's pages with those. Among
+    /// short-lived records, each would keep a page in use.
+    heads: triomphe::Arc<[K::Head]>,
     pub children: Vec<Child<K, V>>,
 }
 

@@ -19,6 +19,9 @@ pub trait Key: Ord + Clone {
     /// Reads the reference count that a clone changes, if there is one. The processor fetches many at once if they are
     /// only read, and one after the other if each is changed.
     fn fetch(&self) {}
+
+    /// Reads the key where the tree holds it, and follows no pointer.
+    fn touch(&self) {}
 }
 
 /// Stands for a key among keys that share their first bytes.

@@ -1,7 +1,7 @@
 //! One replica for tests: its disk takes no time unless told otherwise, and the other members agree to everything.
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Reply,
-    SeededBugs, Span, replica::Recovered, wal,
+    SeededBugs, Span, replica::Recovered, store::Keyspace, wal,
 };
 use detcd_proto::{
     Message as _,
@@ -33,6 +33,8 @@ pub struct OneMember {
     /// Proposals that were forwarded to another leader.
     pub forwarded: Vec<InternalRaftRequest>,
     pub notes: Vec<String>,
+    /// The keyspaces of spills that the test has not answered.
+    pub spills: Vec<Keyspace>,
     /// The reason of `Effect::Halt`.
     pub halted: Option<String>,
     /// One of the others that never answers.
@@ -66,6 +68,7 @@ impl OneMember {
             waits: None,
             forwarded: Vec::new(),
             notes: Vec::new(),
+            spills: Vec::new(),
             halted: None,
             silent: None,
             is_mute: false,
@@ -105,6 +108,7 @@ impl OneMember {
                     Err(error) => self.errors.push(error),
                 },
                 Effect::Send { message, .. } => heard.extend(self.answered(&message)),
+                Effect::Spill { keyspace } => self.spills.push(*keyspace),
                 Effect::Halt { why } => self.halted = Some(why),
                 Effect::Note(note) => self.notes.push(note.to_string()),
                 _ => {}

@@ -5,8 +5,7 @@
 {{- max $quota 0 }}
 {{- end }}
 
-{{/* The memory in bytes that a member takes at most while it starts with a full quota of small values: three times the quota,
-     and what an empty member takes. Values of 1,000 bytes take half of that. */}}
+{{/* The memory limit in bytes that holds a full quota of small values. */}}
 {{- define "etcd.memory" -}}
 {{- include "etcd.quota" . | int64 | mul 3 | add (mul 256 1024 1024) }}
 {{- end }}
@@ -20,8 +19,7 @@
 {{- mulf (float64 $number) (get $factors (trimPrefix $number $text)) | int64 }}
 {{- end }}
 
-{{/* The resources of a member, with a limit of memory unless there is one. Kubernetes ends a member that exceeds it, and again
-     at every start. */}}
+{{/* The resources of a member, with a limit of memory unless there is one. */}}
 {{- define "etcd.resources" -}}
 {{- $resources := deepCopy .Values.resources }}
 {{- $quota := include "etcd.quota" . | int64 }}
@@ -31,8 +29,6 @@
 {{- $memory := div (include "etcd.memory" . | int64) 1048576 | printf "%dMi" }}
 {{- $_ := set $resources "limits" (set (default dict $resources.limits) "memory" $memory) }}
 {{- end }}
-{{- else if lt (include "etcd.bytes" $limit | int64) (div $quota 4) }}
-{{- fail (printf "resources.limits.memory: %v cannot hold a quota of %d bytes, whatever the values: raise it, or lower config.quota-backend-bytes" $limit $quota) }}
 {{- end }}
 {{- toYaml $resources }}
 {{- end }}
@@ -42,6 +38,6 @@
 {{- $limit := dig "limits" "memory" "" .Values.resources }}
 {{- $memory := include "etcd.memory" . | int64 }}
 {{- if and $limit (lt (include "etcd.bytes" $limit | int64) $memory) -}}
-With a full quota of small values a member takes up to {{ div $memory 1048576 }}Mi, is killed at {{ $limit }}, and again at every start. Leave out resources.limits.memory, or lower config.quota-backend-bytes.
+A full quota of small values needs a memory limit of {{ div $memory 1048576 }}Mi. With {{ $limit }}, NOSPACE can come before the quota is full.
 {{- end }}
 {{- end }}

@@ -15,7 +15,15 @@ pub fn serving(cluster: &Cluster) -> Vec<Slot> {
 pub async fn notice_silence(cluster: &Cluster) -> Option<String> {
     let (handle, learner) = (cluster.handle(), *serving(cluster).first()?);
     let election_ns = cluster.settings().election.as_nanos();
-    handle.enter(|world| world.isolate(learner));
+    // The late end of a fault would mend an ordinary cut.
+    let is_whole = |from: &Slot| !handle.enter(|world| world.links.of(*from, learner).severed);
+    let others: Vec<Slot> = (0..cluster.len()).filter(|from| *from != learner).filter(is_whole).collect();
+    let sever = |severed| {
+        handle.enter(|world| {
+            others.iter().for_each(|from| world.links.of_mut(*from, learner).severed = severed)
+        });
+    };
+    sever(true);
     // Messages of the storm can still be on their way, and each proves the leader anew.
     let deadline = handle.now() + 3 * election_ns + 5_000_000_000;
     let has_leader = || cluster.node(learner).is_some_and(|(node, _)| node.require_leader().is_ok());
@@ -23,9 +31,7 @@ pub async fn notice_silence(cluster: &Cluster) -> Option<String> {
         handle.sleep(election_ns / 2).await;
     }
     let trusts = has_leader();
-    handle.enter(|world| {
-        world.reconnect(learner);
-        world.count("judged: a learner that is cut off");
-    });
+    sever(false);
+    handle.enter(|world| world.count("judged: a learner that is cut off"));
     trusts.then(|| format!("the learner m{} is cut off, and still names a leader", learner + 1))
 }

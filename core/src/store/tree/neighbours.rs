@@ -1,0 +1,51 @@
+//! The leaves of one branch, for iterators that visit them in a row.
+use super::{
+    Key,
+    node::{Child, Measure, Node},
+};
+use core::hint::black_box;
+
+/// Keys of two words in a line of the processor's cache.
+const KEYS_IN_LINE: usize = 4;
+
+impl<K: Key, V> Node<K, V> {
+    /// The leaves behind the one with the entry of this rank, in the same branch. `size` counts the entries of a child.
+    pub fn leaves_behind(&self, mut rank: usize, size: fn(Measure) -> usize) -> &[Child<K, V>] {
+        let (mut node, mut behind) = (self, &[][..]);
+        while let Node::Branch(branch) = node {
+            let mut children = branch.children.iter();
+            for child in children.by_ref() {
+                node = &child.node;
+                let Some(rest) = rank.checked_sub(size(child.measure)) else { break };
+                rank = rest;
+            }
+            behind = children.as_slice();
+        }
+        behind
+    }
+
+    /// Touches the leaves with the next `entries`. Each is elsewhere in memory, and the processor fetches several at once
+    /// if it is asked for them in a row.
+    pub fn fetch_leaves(
+        leaves: &[Child<K, V>],
+        entries: usize,
+        size: fn(Measure) -> usize,
+        seen: fn(&V) -> bool,
+    ) {
+        let mut passed = 0;
+        let needed = leaves.iter().take_while(|child| {
+            passed += size(child.measure);
+            passed <= entries
+        });
+        let leaves = &leaves[..needed.count()];
+        for child in leaves {
+            black_box(child.node.width());
+        }
+        for child in leaves {
+            if let Node::Leaf(leaf) = &*child.node {
+                black_box(leaf.values.first().map(seen));
+                leaf.keys.iter().step_by(KEYS_IN_LINE).for_each(Key::touch);
+            }
+        }
+    }
+}
