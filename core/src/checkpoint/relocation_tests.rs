@@ -213,7 +213,7 @@ proptest! {
         prop_assert!(world.files.iter().all(|file| Arc::strong_count(file) == 1));
         let keyspace = world.store.keyspace();
         let mut records = keyspace.surviving(0).map(|(_, record)| record).chain(keyspace.range(&KeyRange::all(), 0));
-        prop_assert!(records.all(|record| record.is_cold() || !all && !record.has_large_value()));
+        prop_assert!(records.all(|record| record.is_cold() || (!all || keyspace.bytes_total() <= 1_024) && !record.has_large_value()));
         prop_assert_eq!(Arc::strong_count(&newest) > 1, keyspace.hot_records().count() < keyspace.records());
     }
 }
@@ -257,10 +257,12 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
 }
 
-/// A world with one small value, and its checkpoint, sound and with a flipped bit in the value.
+/// A world with a small value, and its checkpoint, sound and with a flipped bit in the value.
 fn world_with_changed_file() -> (World, Packer, Bytes, Bytes) {
     let mut world = World::new(SeededBugs::NONE);
     world.store.begin().put(b"k\x01", b"sound", 0);
+    // A smaller keyspace would have no page of its own.
+    world.store.begin().put(b"other", &[7; 1_500], 0);
     let (file, packer) = world.file(world.store.keyspace().clone(), true);
     let mut changed = file.to_vec();
     changed[file.windows(5).position(|bytes| bytes == b"sound").expect("written above")] ^= 1;
@@ -270,7 +272,7 @@ fn world_with_changed_file() -> (World, Packer, Bytes, Bytes) {
 fn store_with_changed_value() -> Store {
     let (mut world, packer, _, changed) = world_with_changed_file();
     world.relocate(Holder::Checkpoint, packer.finish(changed.into()));
-    assert!(world.store.relocate_step(Holder::Checkpoint, 2, 0));
+    assert!(world.store.relocate_step(Holder::Checkpoint, 4, 0));
     world.store
 }
 
@@ -309,7 +311,7 @@ fn hashes_read_no_cold_value() {
     assert_eq!(cold.keyspace().hash_kv(0), hot.keyspace().hash_kv(0));
     for store in [&mut cold, &mut hot] {
         store.begin().put(b"k\x01", b"new", 0);
-        store.compact(3).expect("the newest revision");
+        store.compact(4).expect("the newest revision");
         assert!(store.compact_step(10));
     }
     assert_eq!(cold.keyspace().compaction_hashes(), hot.keyspace().compaction_hashes());
@@ -339,4 +341,20 @@ fn current_small_values_can_stay_on_the_heap() {
     puts.into_iter().chain(moves).for_each(|op| world.run(op));
     let is_cold = |key, at| world.store.keyspace().get(&[b'k', key], at).expect("put above").is_cold();
     assert_eq!([is_cold(1, 2), is_cold(1, 0), is_cold(2, 0)], [true, false, true]);
+}
+
+#[test]
+fn the_last_few_values_keep_no_old_file() {
+    let mut world = World::new(SeededBugs::NONE);
+    let checkpoint = [Op::Take, Op::Done { all: true }, Op::MoveStep(Holder::Checkpoint, 1_000)];
+    let shrink =
+        (2..100).map(Op::Delete).chain([Op::Fill(1), Op::Compact { back: 0 }, Op::CompactStep(1_000)]);
+    [Op::Fill(100)]
+        .into_iter()
+        .chain(checkpoint.clone())
+        .chain(shrink)
+        .chain(checkpoint)
+        .for_each(|op| world.run(op));
+    assert!(!world.differs());
+    assert!(world.files.iter().all(|file| Arc::strong_count(file) == 1));
 }

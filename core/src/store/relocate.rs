@@ -13,6 +13,10 @@ use crate::{
     SeededBug,
     saved::{Damaged, Reader, Saved, Writer},
 };
+use alloc::vec::Vec;
+
+/// A checkpoint makes no cold records of a keyspace that fits into a part of a page.
+const TINY_BYTES: u64 = 4096;
 
 /// The kind of a file with values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,9 @@ impl Store {
             cold.trust(|_| true);
         } else if self.bugs.has(SeededBug::ValuesMovedInOrder) {
             cold.trust(|revision| self.keyspace.has_change_at(revision));
+        }
+        if holder == Holder::Checkpoint && cold.is_empty() && self.keyspace.bytes <= TINY_BYTES {
+            self.keyspace.warm();
         }
         let walk = cold.span().map_or(Walk::Done, |[(main, sub), _]| Walk::Log((main, sub - 1)));
         *self.relocation_mut(holder) = (!cold.is_empty()).then_some(Relocation {
@@ -129,6 +136,18 @@ impl Relocation {
 }
 
 impl Keyspace {
+    /// Copies all values to the heap: a few cold ones would keep a whole old file on the disk.
+    fn warm(&mut self) {
+        let hot = |record: &Record| {
+            let (key, meta, _) = record.parts();
+            record.is_cold().then(|| Record::copied(meta, key, record.value(), &mut Vec::new()))
+        };
+        for rank in 0..self.records() {
+            self.log.replace_keys(rank, 1, |change, ()| hot(&change.0).map(ByRevision));
+            self.history.replace_keys(rank, 1, |version, _| hot(&version.0).map(ByKey));
+        }
+    }
+
     fn has_change_at(&self, revision: (i64, i64)) -> bool {
         let found = self.log.floor(|change: &ByRevision| change.0.revision() <= revision);
         found.is_some_and(|(change, ())| change.0.revision() == revision)

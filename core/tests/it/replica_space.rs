@@ -199,7 +199,9 @@ fn revision_compaction_keeps_so_many_revisions() {
 #[test]
 fn a_compaction_visits_as_many_records_in_a_turn_as_configured() {
     let turns = |batch| {
-        let mut one = OneMember::with(1, SeededBugs::NONE, |config| config.compaction_batch = batch);
+        let mut one = OneMember::with(1, SeededBugs::NONE, |config| {
+            (config.compaction_batch, config.upkeep_pause) = (batch, Span::ZERO)
+        });
         for _ in 0..20 {
             assert_eq!(one.ask(put(1)), Ok(()));
         }

@@ -103,7 +103,7 @@ fn a_recorded_member_of_layout_1_compacts_as_it_did() {
     const NONE_CHANGED: &[u8] = &[0];
     let mut config = OneMember::boot_with(1, SeededBugs::NONE).config;
     config.limits = Limits::load(&mut Reader::of_layout(1, NONE_CHANGED)).unwrap();
-    config.compaction_batch = 32;
+    (config.compaction_batch, config.upkeep_pause) = (32, Span::default());
     let mut one = OneMember::start(config, Vec::new());
     one.all_at_once((0..1000).map(|key| put(key, 10)));
     one.compact_all();
@@ -116,6 +116,21 @@ fn a_recorded_member_of_layout_1_compacts_as_it_did() {
     let meanwhile = removed(&one) - before - 32;
     assert!(meanwhile.is_multiple_of(32) && meanwhile <= 96, "{meanwhile}");
     assert_eq!(Limits::load(&mut Reader::new(NONE_CHANGED)), Ok(Limits::default()));
+}
+
+#[test]
+fn slices_pause_while_clients_write() {
+    let mut one = OneMember::boot_with(1, SeededBugs::NONE);
+    one.all_at_once((0..1000).map(|number| put(number % 2, 10)));
+    one.compact_all();
+    let mut removed_after = |span| {
+        let before = one.replica.tally().compacted_records;
+        one.now = one.now + span;
+        one.turn(Vec::new());
+        one.replica.tally().compacted_records - before
+    };
+    let pauses = [0, 1, 0, 1, 0, 0].map(Span::millis);
+    assert_eq!(pauses.map(&mut removed_after), [0, 32, 0, 32, 32, 32]);
 }
 
 #[test]

@@ -137,7 +137,7 @@ impl Cluster {
     fn wait_healthy(&mut self) -> Result<(), String> {
         let begun = Instant::now();
         for member in &mut self.members {
-            while !http(&self.stop, &member.client, "GET", "/health", "")
+            while !http(&self.stop, &member.client, "GET", "/health?exclude=NOSPACE", "")
                 .is_ok_and(|body| body.contains("true"))
             {
                 self.stop.check()?;
