@@ -56,7 +56,7 @@ pub async fn recover<R: Runtime>(
         let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
         let length = file.len().await.map_err(fault("reading", &name))?;
         // The log can be larger than a memory limit. Only its last segment will change.
-        let mapped = if config.memory.is_some() && segment != last { file.map().await.ok() } else { None };
+        let mapped = if segment != last { file.map().await.ok() } else { None };
         let bytes = match mapped {
             Some(bytes) => bytes,
             None => file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?,

@@ -92,10 +92,14 @@ mod memory {
         // SAFETY: it may be called at any time from any thread.
         threads::tidy_with(|| unsafe { mi_collect(false) });
         let collect = || {
+            thread::sleep(INTERVAL);
+            // Huge pages speed up a start. Later the system would join pages into them, and fill the holes in between.
+            #[cfg(target_os = "linux")]
+            rustix::thread::disable_transparent_huge_pages(true).ok();
             loop {
-                thread::sleep(INTERVAL);
                 // SAFETY: see above.
                 unsafe { mi_collect(true) };
+                thread::sleep(INTERVAL);
             }
         };
         // Without the thread, the member only needs more memory.

@@ -70,13 +70,19 @@ async fn gather<R: Runtime, A: RangeAnswer>(rt: &R, mut slices: Pieces, held: us
 }
 
 impl<R: Runtime> Node<R> {
-    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, ClientError> {
-        self.answer_range(request).await
+    pub fn range(
+        &self,
+        request: RangeRequest,
+    ) -> impl Future<Output = Result<RangeResponse, ClientError>> + Send {
+        self.answer_range(request)
     }
 
     /// Like [`Node::range`], with the response in its encoding.
-    pub async fn range_encoded(&self, request: RangeRequest) -> Result<EncodedRange, ClientError> {
-        self.answer_range(request).await
+    pub fn range_encoded(
+        &self,
+        request: RangeRequest,
+    ) -> impl Future<Output = Result<EncodedRange, ClientError>> + Send {
+        self.answer_range(request)
     }
 
     async fn answer_range<A: RangeAnswer>(&self, request: RangeRequest) -> Result<A, ClientError> {
@@ -86,31 +92,38 @@ impl<R: Runtime> Node<R> {
         check::range(&request)?;
         let asked = self.0.rt.now();
         self.0.rt.note_steps(&[(Step::Receive, asked)]);
-        let outcome = self.read_range(request).await;
+        let outcome = self.read_range(&request).await;
         self.0.meters.range_requests.of(outcome.is_ok()).observe(self.0.rt.now() - asked);
         outcome
     }
 
-    async fn read_range<A: RangeAnswer>(&self, request: RangeRequest) -> Result<A, ClientError> {
+    async fn read_range<A: RangeAnswer>(&self, request: &RangeRequest) -> Result<A, ClientError> {
         let (who, update) = self.state_for_read(request.serializable).await?;
-        update.view.auth.permit_range(&who, &request)?;
+        update.view.auth.permit_range(&who, request)?;
         update.view.auth.permit_current(&who)?;
         let begun = self.0.rt.now();
         let limits = &self.config().limits;
         // Short ranges can have long values.
         let is_limited = self.config().memory.is_some();
-        let is_sliced = is_large(&request, if is_limited { 1 } else { limits.range_slice_pairs });
+        let is_sliced = is_large(request, if is_limited { 1 } else { limits.range_slice_pairs });
         let is_streamed = is_sliced && A::default().as_encoded().is_some();
-        let cost = |keyspace: &_| if is_streamed { 0 } else { cost::of_range(keyspace, &request) };
+        let cost = |keyspace: &_| if is_streamed { 0 } else { cost::of_range(keyspace, request) };
         let _reserved = self.reserve(cost)?;
         let answer = if is_sliced {
             let held = limits.range_slice_bytes * if is_limited { 1 } else { HELD_SLICES };
-            match Pieces::new(&update.view, request, limits.range_slice_pairs, limits.range_slice_bytes) {
-                Ok(pieces) => Ok(Box::pin(gather(&self.0.rt, pieces, held)).await),
+            match Pieces::new(
+                &update.view,
+                request.clone(),
+                limits.range_slice_pairs,
+                limits.range_slice_bytes,
+            )
+            .map(|pieces| Box::pin(gather(&self.0.rt, pieces, held)))
+            {
+                Ok(gathered) => Ok(gathered.await),
                 Err(error) => Err(error),
             }
         } else {
-            A::read(&update.view, &request)
+            A::read(&update.view, request)
         };
         self.0.meters.ranges.add(1);
         let read = self.0.rt.now();

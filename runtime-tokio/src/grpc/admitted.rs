@@ -18,9 +18,9 @@ use tonic::{Request, Response, Status, Streaming, body::Body, codec::Codec as _,
 /// A handler that calls this method of the member, for the user of the request.
 macro_rules! node {
     ($method:ident) => {
-        |api, request| async move {
-            let node = api.node_for(&request);
-            node.$method(request.into_inner()).await.map_err($crate::grpc::status)
+        |api, request| {
+            let (node, request) = (api.node_for(&request), request.into_inner());
+            async move { node.$method(request).await.map_err($crate::grpc::status) }
         }
     };
 }
@@ -28,7 +28,8 @@ pub(super) use node;
 
 pub struct Admitted<'a> {
     pub api: &'a Api,
-    pub head: Parts,
+    /// Boxed, because each future that passes the call on has room for it.
+    pub head: Box<Parts>,
     pub body: RequestBody,
 }
 
@@ -141,7 +142,7 @@ impl<'a> Admitted<'a> {
     }
 
     fn bounded(self) -> BoundedRequest {
-        let request = http::Request::from_parts(self.head, self.body.into_body());
+        let request = http::Request::from_parts(*self.head, self.body.into_body());
         BoundedRequest { request, bytes_max: self.api.request_bytes_max }
     }
 }

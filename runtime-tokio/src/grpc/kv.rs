@@ -5,6 +5,8 @@ use super::{
     encoded, frames, status,
     stream::{ReplyStream, stream_chunks},
 };
+use crate::Tokio;
+use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tonic::{Request, Status};
 
@@ -18,14 +20,18 @@ pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Stat
         let Some(request) = call.take_message::<RangeRequest>() else {
             return call.unary(node!(range)).await;
         };
-        let node = call.into_api().node_for(&request);
-        let request = request.into_inner();
+        let (node, request) = split(call.into_api(), request);
         if request.range_end.is_empty() {
             return frames::frame(&node.range(request).await.map_err(status)?).map(Answer::Message);
         }
         let body = encoded::range(node.range_encoded(request).await.map_err(status)?)?;
         Ok(Answer::Response(encoded::response(body)))
     }
+}
+
+/// A function of its own, so that the future has no room for the metadata.
+fn split(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
+    (api.node_for(&request), request.into_inner())
 }
 
 pub async fn range_stream(

@@ -35,10 +35,11 @@ use admitted::{Admitted, Answer, RequestBody};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_driver::Node;
-use http::{Request, Response};
+use futures_util::future::Either;
+use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
 use measure::{Call, Calls};
-use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
@@ -119,23 +120,29 @@ impl Services {
     }
 
     /// Serves a call from the network, within the client's deadline. `remote`: the client's address.
-    pub async fn call<B>(&self, remote: Option<SocketAddr>, request: Request<B>) -> Response<Body>
+    pub fn call<B>(
+        &self,
+        remote: Option<SocketAddr>,
+        request: Request<B>,
+    ) -> impl Future<Output = Response<Body>> + Send
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match head::check(request.method(), request.headers()) {
-            Ok(deadline) => self.call_until(deadline, remote, request).await,
-            Err(why) => head::rejected(why),
+            Ok(deadline) => Either::Left(self.call_until(deadline, remote, request)),
+            Err(why) => Either::Right(ready(head::rejected(why))),
         }
     }
 
-    pub async fn call_until<B>(
+    /// Admits the call before the future begins. A future has room for its arguments as long as it lives, and with many
+    /// calls in flight their size decides how much of them the processor's cache holds.
+    pub fn call_until<B>(
         &self,
         deadline: Option<Instant>,
         remote: Option<SocketAddr>,
         mut request: Request<B>,
-    ) -> Response<Body>
+    ) -> impl Future<Output = Response<Body>> + Send
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -147,42 +154,46 @@ impl Services {
         });
         let is_observed = observed.is_some();
         let Some(call) = self.calls.begin(request.uri().path(), observed) else {
-            return self.unknown(request.uri().path()).into_http();
+            return Either::Right(ready(self.unknown(request.uri().path()).into_http()));
         };
         if is_observed {
             request.extensions_mut().insert(call.clone());
         }
         if let Err(error) = self.admit(&call, &request) {
             call.handled(remote, self.slow_after, Steps::default());
-            return call.watch(status(error).into_http());
+            return Either::Right(ready(call.watch(status(error).into_http())));
         }
-        let (answer, steps) = {
-            // Pinned here, because the future of an async function holds its arguments twice.
-            let answer = pin!(self.answer(&call, request));
-            let answer = pin!(deadline::limit(deadline, answer));
-            steps::follow(answer).await
-        };
-        call.handled(remote, self.slow_after, steps);
-        match answer {
-            Ok(Answer::Message(frame)) => call.reply(frame),
-            Ok(Answer::Response(response)) if call.is_stream() => {
-                call.watch(deadline::limit_stream(deadline, response))
+        let (head, body) = request.into_parts();
+        let head = Box::new(head);
+        Either::Left(async move {
+            let (answer, steps) = {
+                // Pinned here, because the future of an async function holds its arguments twice.
+                let answer = pin!(self.answer(&call, head, body));
+                let answer = pin!(deadline::limit(deadline, answer));
+                steps::follow(answer).await
+            };
+            call.handled(remote, self.slow_after, steps);
+            match answer {
+                Ok(Answer::Message(frame)) => call.reply(frame),
+                Ok(Answer::Response(response)) if call.is_stream() => {
+                    call.watch(deadline::limit_stream(deadline, response))
+                }
+                Ok(Answer::Response(response)) => call.watch(response),
+                Err(status) => call.watch(status.into_http()),
             }
-            Ok(Answer::Response(response)) => call.watch(response),
-            Err(status) => call.watch(status.into_http()),
-        }
+        })
     }
 
     fn answer<B>(
         &self,
         call: &Call,
-        request: Request<B>,
+        head: Box<Parts>,
+        body: B,
     ) -> impl Future<Output = Result<Answer, Status>> + Send
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let (head, body) = request.into_parts();
         let mut body = LimitedBody::new(body, self.api.request_bytes_max, Some(call.clone()));
         let is_collected = call.is_of_kv() && encoded::is_plain(&head.headers);
         async move {

@@ -276,9 +276,9 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
     let (stream, cork) = cork(stream);
     let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min));
     let service = service_fn(move |request| {
-        let (handler, client) = (handler.clone(), client.clone());
+        let (handler, client, request) = (handler.clone(), client.clone(), Box::new(request));
         // Boxed, because the HTTP library moves the future several times before it polls it.
-        Box::pin(async move { Ok::<_, Infallible>(answer(&handler, client, request).await) })
+        Box::pin(async move { Ok::<_, Infallible>(answer(&handler, &client, request).await) })
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut cutting = stopping.clone();
@@ -293,15 +293,16 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
     }
 }
 
-async fn answer(handler: &Handler, client: Client, mut request: Request<Incoming>) -> Response<Body> {
+/// The box keeps the request out of each future that passes it on.
+async fn answer(handler: &Handler, client: &Client, mut request: Box<Request<Incoming>>) -> Response<Body> {
     let member = match &handler.0 {
         Responder::Member(member) => &**member,
         Responder::Other(responder) => {
             let request = match client.is_call(&request) {
                 true => request.map(Body::new),
-                false => ReadToEnd::of(request).map(Body::new),
+                false => ReadToEnd::of(*request).map(Body::new),
             };
-            return responder.clone().respond(client, request).await;
+            return responder.clone().respond(client.clone(), request).await;
         }
     };
     let is_grpc = match member.kind {
@@ -311,15 +312,15 @@ async fn answer(handler: &Handler, client: Client, mut request: Request<Incoming
     };
     if !is_grpc {
         // The box keeps the futures of gRPC calls small.
-        return Box::pin(answer_http(member, client, ReadToEnd::of(request))).await;
+        return Box::pin(answer_http(member, client.clone(), ReadToEnd::of(*request))).await;
     }
-    if let Some(common_name) = member.kind.user(client.common_name) {
+    if let Some(common_name) = member.kind.user(client.common_name.clone()) {
         request.extensions_mut().insert(common_name);
     }
     if let Some(server) = client.server {
         request.extensions_mut().insert(server);
     }
-    member.services.call(client.address, request).await
+    member.services.call(client.address, *request).await
 }
 
 async fn answer_http(member: &MemberHandler, client: Client, request: Request<ReadToEnd>) -> Response<Body> {

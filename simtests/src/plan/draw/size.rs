@@ -38,8 +38,9 @@ pub fn thin_load(plan: &mut Plan) {
     }
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 223);
     // A request costs more with more members, and with a checkpoint after every few entries.
-    let cost =
-        (plan.settings.members as u64 + 1).max(3) * if plan.settings.snapshot_count < 10 { 2 } else { 1 };
+    let learners = if plan.settings.learner_reads { plan.settings.spares } else { 0 };
+    let cost = ((plan.settings.members + learners) as u64 + 1).max(3)
+        * if plan.settings.snapshot_count < 10 { 2 } else { 1 };
     // A quota must fill, whatever a request costs.
     let cost = if plan.settings.quota_bytes > 0 { 3 } else { cost };
     let requests = rng.between(120, 420) * 4 / cost;
