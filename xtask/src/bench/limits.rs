@@ -32,18 +32,17 @@ impl Limited {
         let group = parent.join(format!("detcd-bench-{}", std::process::id()));
         fs::create_dir(&group).map_err(|error| format!("{}: {error}", group.display()))?;
         let limited = Limited { group, launcher: folder.join("launch") };
-        let quoted = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
-        let (members, etcd) = (quoted(&limited.group.join("cgroup.procs")), quoted(etcd));
-        fs::create_dir_all(folder)
-            .and_then(|()| {
-                fs::write(
-                    &limited.launcher,
-                    format!("#!/bin/sh\necho $$ > {members} && exec {etcd} \"$@\"\n"),
-                )
-            })
-            .and_then(|()| fs::set_permissions(&limited.launcher, fs::Permissions::from_mode(0o700)))
-            .map_err(|error| format!("{}: {error}", limited.launcher.display()))?;
+        limited.launch(etcd)?;
         Ok(limited)
+    }
+
+    /// Makes the launcher start this server.
+    fn launch(&self, etcd: &Path) -> Result<(), String> {
+        let quoted = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
+        let (members, etcd) = (quoted(&self.group.join("cgroup.procs")), quoted(etcd));
+        fs::write(&self.launcher, format!("#!/bin/sh\necho $$ > {members} && exec {etcd} \"$@\"\n"))
+            .and_then(|()| fs::set_permissions(&self.launcher, fs::Permissions::from_mode(0o700)))
+            .map_err(|error| format!("{}: {error}", self.launcher.display()))
     }
 
     fn set(&self, bytes: u64) -> Result<(), String> {
@@ -67,22 +66,28 @@ impl Bench {
         Limited::create(self.control_group.as_deref().ok_or("needs --cgroup")?, etcd, folder)
     }
 
-    /// Four times as much data as the limit. Our server is filled within it; the other gets it afterwards.
+    /// Four times as much data as the limit. Our server is filled within it. The other takes over its data directory.
     pub fn limited(&self, folder: &Path) -> Result<BTreeMap<&'static str, Values>, String> {
         let (limit, keys) = if self.is_quick { (128 * MIB, 400_000) } else { (512 * MIB, 2_000_000) };
         let mut rows: BTreeMap<&str, Values> = BTreeMap::new();
-        for (etcd, is_ours) in self.programs.iter().zip([true, false]) {
+        let folder = super::Folder::create(folder.join("server"))?;
+        let limited = self.limit(&self.programs[0], &folder.0)?;
+        limited.set(limit)?;
+        let mut cluster = Cluster::start(&limited.launcher, &folder.0, 1, &self.stop)?;
+        self.generator.run(&cluster, &format!("{FILL} value=1000 fill=0..{keys}"))?;
+        for is_ours in [true, false] {
             let mut note = |name, value| {
                 let values = rows.entry(name).or_default();
                 if is_ours { &mut values.ours } else { &mut values.theirs }.push(value);
             };
-            let folder = super::Folder::create(folder.join("server"))?;
-            let limited = self.limit(etcd, &folder.0)?;
-            if is_ours {
-                limited.set(limit)?;
+            if !is_ours {
+                // The first start applies the log to its own database, and is not measured.
+                cluster.end()?;
+                limited.launch(&self.programs[1])?;
+                limited.set(limit + 2 * ATTEMPTS * MORE)?;
+                cluster.start_again()?;
+                cluster.wait_idle()?;
             }
-            let mut cluster = Cluster::start(&limited.launcher, &folder.0, 1, &self.stop)?;
-            self.generator.run(&cluster, &format!("{FILL} value=1000 fill=0..{keys}"))?;
             let (needed, took) =
                 start_within(&mut cluster, &limited, limit, if is_ours { 1 } else { ATTEMPTS })?;
             note("limit-needed", (needed / MIB) as f64);
