@@ -79,7 +79,7 @@ fn released_tokens_keep_their_meaning() {
 fn seeds_of_the_default_profile_keep_their_meaning_within_a_version() {
     assert_eq!(
         meaning(&[Profile::All], 500),
-        "m8 d9b15b9bd1a8cbcc",
+        "m9 7f4eaa7925b096ab",
         "plans are drawn in another way, or printed in another way. If drawn: raise Profile::version, so that old \
          tokens are refused. Then write down here what seeds mean now"
     );
