@@ -281,8 +281,8 @@ bugs! {
         "a restore skips the grants of leases, as one from watch events does";
     ColdPlacesKept = "cold_places_kept", "own", "":
         "records that move to the next checkpoint keep their distances, although its pages break at other records";
-    IndexNeverShrinks = "index_never_shrinks", "own", "":
-        "a compaction does not lower the estimate of the index's memory, so that NOSPACE stays";
+    MemoryAlarmStays = "memory_alarm_stays", "own", "":
+        "under a memory limit, NOSPACE stays although a compaction has made room";
     LearnerReadsLocally = "learner_reads_locally", "own", "":
         "a learner answers linearizable reads without asking the leader";
     LearnerTrustsSilentLeader = "learner_trusts_silent_leader", "own", "":

@@ -4,7 +4,7 @@
 //! move to a spill file if they exceed their budget, or when writes have slowed down.
 use super::{Replica, checkpoints::LOG_SHARE};
 use crate::{
-    Effect, Effects, Moment, Note,
+    Effect, Effects, Moment, Note, SeededBug,
     store::{ColdRecords, Holder, Keyspace, Relocating},
 };
 use alloc::boxed::Box;
@@ -219,8 +219,9 @@ impl Replica {
 
     /// Whether the memory allows to clear an alarm.
     pub(super) fn memory_has_room(&self) -> bool {
+        let stays = self.config.bugs.has(SeededBug::MemoryAlarmStays);
         !self.memory.is_tight
-            && self.config.memory.is_none_or(|budget| budget.index_has_room(self.keyspace()))
+            && self.config.memory.is_none_or(|budget| !stays && budget.index_has_room(self.keyspace()))
     }
 }
 

@@ -131,9 +131,7 @@ impl Keyspace {
 
     fn remove(&mut self, record: &Record) {
         self.bytes -= record.stored_len();
-        if !self.bugs.has(SeededBug::IndexNeverShrinks) {
-            self.index_bytes -= record.index_len();
-        }
+        self.index_bytes -= record.index_len();
         let at = At { key: record.key(), revision: record.revision() };
         let from_history = self.history.remove_floor(at);
         let from_log = self.log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);

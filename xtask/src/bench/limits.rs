@@ -82,7 +82,7 @@ impl Bench {
             };
             if !is_ours {
                 // The first start applies the log to its own database, and is not measured.
-                cluster.end()?;
+                cluster.terminate()?;
                 limited.launch(&self.programs[1])?;
                 limited.set(limit + 2 * ATTEMPTS * MORE)?;
                 cluster.start_again()?;
