@@ -14,12 +14,15 @@ use super::groups::Bench;
 use super::table::{Row, Values};
 
 const MIB: u64 = 1 << 20;
-/// A server that does not start within a limit gets this much more.
-const MORE: u64 = 256 * MIB;
-const ATTEMPTS: u64 = 8;
+/// The other server gets twice the limit each time that it fails, and is tried so often.
+const ATTEMPTS: u32 = 4;
+const NO_LIMIT: u64 = 1 << 50;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum time until an alarm is cleared.
 const CLEAR_MAX: Duration = Duration::from_secs(60);
+
+/// The values of rows, by their names.
+type Measured = BTreeMap<&'static str, Vec<f64>>;
 
 /// A control group, and a program that starts a server in it.
 struct Limited {
@@ -69,40 +72,53 @@ impl Bench {
     /// Four times as much data as the limit. Our server is filled within it. The other takes over its data directory.
     pub fn limited(&self, folder: &Path) -> Result<BTreeMap<&'static str, Values>, String> {
         let (limit, keys) = if self.is_quick { (128 * MIB, 400_000) } else { (512 * MIB, 2_000_000) };
-        let mut rows: BTreeMap<&str, Values> = BTreeMap::new();
         let folder = super::Folder::create(folder.join("server"))?;
         let limited = self.limit(&self.programs[0], &folder.0)?;
         limited.set(limit)?;
         let mut cluster = Cluster::start(&limited.launcher, &folder.0, 1, &self.stop)?;
         self.generator.run(&cluster, &format!("{FILL} value=1000 fill=0..{keys}"))?;
-        for is_ours in [true, false] {
-            let mut note = |name, value| {
-                let values = rows.entry(name).or_default();
-                if is_ours { &mut values.ours } else { &mut values.theirs }.push(value);
-            };
-            if !is_ours {
-                // The first start applies the log to its own database, and is not measured.
-                cluster.terminate()?;
-                limited.launch(&self.programs[1])?;
-                limited.set(limit + 2 * ATTEMPTS * MORE)?;
-                cluster.start_again()?;
-                cluster.wait_idle()?;
-            }
-            let (needed, took) =
-                start_within(&mut cluster, &limited, limit, if is_ours { 1 } else { ATTEMPTS })?;
-            note("limit-needed", (needed / MIB) as f64);
-            note("limit-start", took.as_secs_f64() * 1e3);
-            for _ in 0..self.rounds {
-                for (request, p50, p99) in
-                    [("get", "limit-get-p50", "limit-get-p99"), ("put", "limit-put-p50", "limit-put-p99")]
-                {
-                    let load =
-                        format!("{request} connections=10 clients=10 value=1000 keys={keys} seconds=3");
-                    let output = self.generator.run(&cluster, &load);
-                    cluster.check_running()?;
-                    let output = output?;
-                    note(p50, output.number("p50")?);
-                    note(p99, output.number("p99")?);
+        let ours = self.within(&mut cluster, &limited, limit, keys)?;
+        // The first start reads all of our log into memory, and is not measured.
+        cluster.terminate()?;
+        limited.launch(&self.programs[1])?;
+        limited.set(NO_LIMIT)?;
+        cluster.start_again()?;
+        cluster.wait_idle()?;
+        let mut theirs = self.within(&mut cluster, &limited, limit, keys);
+        for more in 1..ATTEMPTS {
+            let Err(why) = &theirs else { break };
+            self.stop.check()?;
+            println!("the other server does not work in {} MiB: {why}", (limit << (more - 1)) / MIB);
+            theirs = self.within(&mut cluster, &limited, limit << more, keys);
+        }
+        let mut theirs = theirs?;
+        let pair = |(name, ours)| (name, Values { ours, theirs: theirs.remove(name).unwrap_or_default() });
+        Ok(ours.into_iter().map(pair).collect())
+    }
+
+    /// Kills the server, starts it within this limit, and measures it.
+    fn within(
+        &self,
+        cluster: &mut Cluster,
+        limited: &Limited,
+        limit: u64,
+        keys: u32,
+    ) -> Result<Measured, String> {
+        cluster.kill_all()?;
+        limited.set(limit)?;
+        let start = cluster.restart()?.as_secs_f64() * 1e3;
+        let mut rows =
+            Measured::from([("limit-needed", vec![(limit / MIB) as f64]), ("limit-start", vec![start])]);
+        for _ in 0..self.rounds {
+            for (request, names) in
+                [("get", ["limit-get-p50", "limit-get-p99"]), ("put", ["limit-put-p50", "limit-put-p99"])]
+            {
+                let load = format!("{request} connections=10 clients=10 value=1000 keys={keys} seconds=3");
+                let output = self.generator.run(cluster, &load);
+                cluster.check_running()?;
+                let output = output?;
+                for (name, percentile) in names.into_iter().zip(["p50", "p99"]) {
+                    rows.entry(name).or_default().push(output.number(percentile)?);
                 }
             }
         }
@@ -155,24 +171,4 @@ impl Bench {
         self.generator.run(&cluster, &format!("{FILL} value={value} fill=0..20000"))?;
         Ok(Values { ours: vec![peak * 1e6 / limit as f64], theirs: Vec::new() })
     }
-}
-
-/// Kills the server, and starts it within this limit or the next higher one that it survives. Returns that limit, and the
-/// time of the start.
-fn start_within(
-    cluster: &mut Cluster,
-    limited: &Limited,
-    least: u64,
-    attempts: u64,
-) -> Result<(u64, Duration), String> {
-    let mut failure = String::new();
-    for limit in (0..attempts).map(|attempt| least + attempt * MORE) {
-        cluster.kill_all()?;
-        limited.set(limit)?;
-        match cluster.restart() {
-            Ok(took) => return Ok((limit, took)),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
 }

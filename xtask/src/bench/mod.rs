@@ -189,7 +189,8 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), Failure> {
     let needed = |group| match group {
         Group::Values => (16, 10),
-        Group::Limited | Group::Full => (12, 4),
+        Group::Limited => (12, 10),
+        Group::Full => (12, 4),
         Group::Keys => (8, 4),
         Group::Requests | Group::ThreeMembers | Group::Learners => (6, 3),
     };

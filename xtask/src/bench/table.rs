@@ -86,7 +86,7 @@ pub const ROWS: &[Row] = &[
     row("learners-reads", "with / without learners: reads", "1/s", Goal::None, Group::Learners),
     row("learners-leader", "with / without: the leader's CPU", "%", Goal::None, Group::Learners),
     row("learners-per-read", "with / without: that for each read", "µs CPU", Goal::None, Group::Learners),
-    row("limit-needed", "2 GB of data: the limit it starts in", "MiB", Goal::None, Group::Limited),
+    row("limit-needed", "2 GB of data: the limit it works in", "MiB", Goal::None, Group::Limited),
     row("limit-start", "in that limit: start after kill -9", "ms", Goal::None, Group::Limited),
     row("limit-get-p50", "in that limit: get, p50", "µs", Goal::None, Group::Limited),
     row("limit-get-p99", "in that limit: get, p99", "µs", Goal::None, Group::Limited),
