@@ -204,8 +204,8 @@ proptest! {
         }
         // Without readers and compactions, only the newest file is in use, and no value that it should have is elsewhere.
         while !world.store.compact_step(usize::MAX) {}
-        world.run(Op::Take);
         world.run(Op::MoveStep(Holder::Spill, usize::MAX));
+        world.run(Op::Take);
         (world.spilling, world.keeps_live) = (None, false);
         world.run(Op::Done { all });
         while !world.store.relocate_step(Holder::Checkpoint, 7, 0) {}
