@@ -29,7 +29,7 @@ below 1 means that this etcd needs less. Servers under load are compared by the 
 depends less on the machine and its other work than throughput does. docs/performance.md describes the method.
 
 Examples:
-  cargo xtask bench --against /usr/bin/etcd                      everything, in about half an hour
+  cargo xtask bench --against /usr/bin/etcd                      everything, in about an hour
   cargo xtask bench --against /usr/bin/etcd --quick              less data and fewer rounds, in about 5 minutes
   cargo xtask bench --against /usr/bin/etcd --only put,range     some rows; --list prints their names
   cargo xtask bench --instructions                               instructions per request in the simulator
