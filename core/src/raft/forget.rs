@@ -1,5 +1,5 @@
 //! Dropping entries from memory.
-use super::{Raft, Role};
+use super::{Raft, Role, progress::Progress};
 use detcd_proto::raftpb::Entry;
 
 impl Raft {
@@ -14,30 +14,28 @@ impl Raft {
     /// Drops applied entries that no member is known to lack from memory, as long as the others cost at least `bytes`. A
     /// follower knows less than a leader, and keeps `entries`, too: it may lead members that lag.
     pub fn forget_replicated(&mut self, bytes: u64, entries: u64) {
+        self.forget_surplus(bytes, entries, |_| true);
+    }
+
+    /// Like [`Raft::forget_replicated`], but keeps nothing for members that this one does not hear.
+    pub fn forget_for_silent(&mut self, bytes: u64) {
+        self.forget_surplus(bytes, 0, Progress::is_heard);
+    }
+
+    fn forget_surplus(&mut self, bytes: u64, entries: u64, is_awaited: impl Fn(&Progress) -> bool) {
         let surplus = self.log.last_surplus(bytes);
         if surplus <= self.log.base_index() {
             return;
         }
         let upto = match &self.role {
             Role::Leader(leader) => {
-                leader.progress.values().map(|progress| progress.matched).fold(surplus, u64::min)
+                let awaited = leader.progress.values().filter(|progress| is_awaited(progress));
+                awaited.map(|progress| progress.matched).fold(surplus, u64::min)
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
                 surplus.min(self.log.last_index().saturating_sub(entries))
             }
         };
-        if upto > self.log.base_index() {
-            self.forget(upto);
-        }
-    }
-
-    /// Like [`Raft::forget_replicated`], but keeps nothing for members that this one does not hear.
-    pub fn forget_for_silent(&mut self, bytes: u64) {
-        let mut upto = self.log.last_surplus(bytes);
-        if let Role::Leader(leader) = &self.role {
-            let heard = leader.progress.values().filter(|progress| progress.is_heard());
-            upto = heard.map(|progress| progress.matched).fold(upto, u64::min);
-        }
         if upto > self.log.base_index() {
             self.forget(upto);
         }

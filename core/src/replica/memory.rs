@@ -15,6 +15,8 @@ const HOT_OVERHEAD: u64 = 32;
 const LOOK_TIMEOUTS: u64 = 5;
 /// Writes have slowed down if the hot values have grown by less than one in so many between two looks.
 const SLOW: u64 = 16;
+/// An idle member spills its hot values if they are one in so many of the bytes from which small values become cold.
+const SPILL_SHARE: u64 = 8;
 /// With this many spill files a checkpoint is due, which replaces them: each takes a mapping.
 const SPILLS: u32 = 64;
 
@@ -159,7 +161,8 @@ impl Replica {
     /// Looks at the pace of writes now and then, while the hot values are worth a file.
     fn has_slowed(&mut self, now: Moment) -> bool {
         let hot = self.memory.hot;
-        let is_worth = self.config.has_small_values_cold(self.keyspace().bytes_total().min(8 * hot));
+        let is_worth =
+            self.config.has_small_values_cold(self.keyspace().bytes_total().min(SPILL_SHARE * hot));
         let next = is_worth.then(|| (now + self.config.election_timeout.times(LOOK_TIMEOUTS), hot));
         match self.memory.look.filter(|_| is_worth) {
             Some((at, _)) if now < at => false,
@@ -208,10 +211,11 @@ impl Replica {
     /// Raises NOSPACE if a write of this turn has found the memory full.
     pub(super) fn check_memory(&mut self, now: Moment) {
         let Some(budget) = self.config.memory else { return };
+        if self.changes.iter().all(|change| change.is_delete()) {
+            return;
+        }
         let is_index_full = budget.is_index_full(self.keyspace());
-        let is_full = is_index_full || self.memory.is_tight;
-        let is_raised =
-            is_full && self.changes.iter().any(|change| !change.is_delete()) && self.raise_no_space(now);
+        let is_raised = (is_index_full || self.memory.is_tight) && self.raise_no_space(now);
         if is_raised && is_index_full {
             self.notes.push(Note::IndexFull { used: self.keyspace().index_bytes(), limit: budget.limit });
         }

@@ -1,4 +1,4 @@
-//! Work behind the writes: removing what compactions have made unreadable.
+//! Work behind the writes: removing what compactions have made unreadable, and moving values to files.
 //!
 //! Each turn does a small slice, so that requests have their turn in between. A turn can apply a thousand writes, so a
 //! slice of a fixed size would let a backlog grow with the number of writers. So each write also earns a share of the

@@ -214,10 +214,6 @@ impl Packer {
         self.blocks.push(Block { heads, file, base, places, starts, first, dense_from, is_trusted: false });
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.records == 0
-    }
-
     /// The records, with their values in this file.
     pub fn finish(mut self, file: MappedFile) -> ColdRecords {
         self.end_run();

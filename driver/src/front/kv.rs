@@ -111,14 +111,10 @@ impl<R: Runtime> Node<R> {
         let _reserved = self.reserve(cost)?;
         let answer = if is_sliced {
             let held = limits.range_slice_bytes * if is_limited { 1 } else { HELD_SLICES };
-            match Pieces::new(
-                &update.view,
-                request.clone(),
-                limits.range_slice_pairs,
-                limits.range_slice_bytes,
-            )
-            .map(|pieces| Box::pin(gather(&self.0.rt, pieces, held)))
-            {
+            let (pairs, bytes) = (limits.range_slice_pairs, limits.range_slice_bytes);
+            let pieces = Pieces::new(&update.view, request.clone(), pairs, bytes);
+            // In a box, the pieces do not enlarge the future of every small read.
+            match pieces.map(|pieces| Box::pin(gather(&self.0.rt, pieces, held))) {
                 Ok(gathered) => Ok(gathered.await),
                 Err(error) => Err(error),
             }

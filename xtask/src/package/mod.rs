@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use sha2::{Digest, Sha256};
 
-use crate::Failure;
 use crate::cargo::target_dir;
+use crate::{Failure, pgo};
 use binaries::{Binaries, MUSL};
 use release::Release;
 use symbols::Splitter;
@@ -33,14 +33,14 @@ Builds etcd, etcdctl and etcdutl, linked statically, and writes:
   detcd-vVERSION-chart.tgz           a Helm chart
   detcd-vVERSION-linux-ARCH-debug.tar.gz, detcd-dbgsym_VERSION_ARCH.deb
                                      the symbols of the programs, for debuggers, backtraces and profiles
-  detcd-vVERSION-ARCH.profdata       with --pgo, the profile that etcd was built with
+  detcd-vVERSION-ARCH.profdata       the profile that etcd was built with
   SHA256SUMS                         for `sha256sum --check`
 
 The default target needs its standard library (`rustup target add x86_64-unknown-linux-musl`) and a C compiler (Debian: \
 musl-tools). x86_64-unknown-linux-gnu needs neither; its static programs look up names in /etc/hosts and DNS only.
 
-With --pgo, etcd is built as by `cargo xtask pgo etcd`. The recorded profile differs each time: to get the same files again, \
-give that of the first time with --profile FILE.
+etcd is built as by `cargo xtask pgo etcd`, if llvm-tools are installed and this machine runs programs of the target. The \
+recorded profile differs each time: to get the same files again, give that of the first time with --profile FILE, or --no-pgo.
 
 SOURCE_DATE_EPOCH replaces the commit's time, which all files get.";
 
@@ -55,12 +55,29 @@ pub struct Options {
     /// Take the programs from this folder instead of building them
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
-    /// Build etcd with profile-guided optimization, which takes some minutes more
+    /// Fail if no profile can be recorded for etcd
     #[arg(long, conflicts_with = "binaries")]
     pgo: bool,
+    /// Build etcd without a profile, in a third of the time
+    #[arg(long, conflicts_with_all = ["pgo", "profile"])]
+    no_pgo: bool,
     /// Build etcd with this profile instead of recording one
     #[arg(long, value_name = "FILE", conflicts_with = "binaries")]
     profile: Option<PathBuf>,
+}
+
+impl Options {
+    /// Whether etcd is built with a profile. `obstacle` says why none can be recorded.
+    fn has_profile(&self, obstacle: Option<String>) -> Result<bool, String> {
+        match obstacle.filter(|_| !self.no_pgo && self.profile.is_none()) {
+            None => Ok(!self.no_pgo),
+            Some(why) if self.pgo => Err(why),
+            Some(why) => {
+                println!("etcd is built without a profile, and will need more CPU time: {why}");
+                Ok(false)
+            }
+        }
+    }
 }
 
 /// A finished file.
@@ -93,8 +110,9 @@ fn build(
     splitter: &Splitter,
 ) -> Result<(Binaries, Option<Vec<u8>>), Failure> {
     let (target, profile) = (&options.target, options.profile.as_deref());
+    let has_profile = options.has_profile(pgo::merger(root, target).err()).map_err(Failure::new)?;
     let programs = Binaries::read(&binaries::build(root, target)?, splitter)?;
-    if !options.pgo && profile.is_none() {
+    if !has_profile {
         return Ok((programs, None));
     }
     let built = binaries::build_server(root, target, profile)?;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::binaries::Binaries;
 use super::release::Release;
 use super::symbols::{Program, Symbols};
-use super::{artifacts, sha256};
+use super::{Options, artifacts, sha256};
 
 const TIME: u64 = 1_769_903_999;
 
@@ -185,4 +185,22 @@ fn only_linux_on_known_processors_is_packaged() {
     for target in ["x86_64-apple-darwin", "riscv64gc-unknown-linux-gnu", "linux"] {
         assert!(Release::current(root, target).is_err(), "{target}");
     }
+}
+
+#[test]
+fn the_server_has_a_profile_wherever_one_can_be_recorded() {
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        options: Options,
+    }
+    let has_profile = |line: &str, obstacle: Option<&str>| {
+        let line: Line = clap::Parser::parse_from(line.split(' '));
+        line.options.has_profile(obstacle.map(str::to_owned))
+    };
+    assert_eq!(has_profile("package", None), Ok(true));
+    assert_eq!(has_profile("package --no-pgo", None), Ok(false));
+    assert_eq!(has_profile("package", Some("no tools")), Ok(false));
+    assert_eq!(has_profile("package --pgo", Some("no tools")), Err("no tools".to_owned()));
+    assert_eq!(has_profile("package --profile earlier", Some("no tools")), Ok(true));
 }

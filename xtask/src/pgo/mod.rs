@@ -214,7 +214,7 @@ impl Build<'_> {
 }
 
 /// Returns the program that merges profiles, or the reason why none can be recorded for `target`.
-fn merger(root: &Path, target: &str) -> Result<PathBuf, String> {
+pub fn merger(root: &Path, target: &str) -> Result<PathBuf, String> {
     merger_of(&library(root, None)?, &library(root, Some(target))?)
 }
 
