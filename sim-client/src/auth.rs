@@ -25,7 +25,8 @@ impl AuthClient {
 
     pub async fn authenticate(&mut self, name: String, password: String) -> Result<AuthenticateResponse> {
         let request = pb::AuthenticateRequest { name, password };
-        let response = self.channel.call(|node| async move { node.authenticate(request).await }).await?;
+        let response =
+            self.channel.without_token().call(|node| async move { node.authenticate(request).await }).await?;
         Ok(AuthenticateResponse { header: response.header.map(ResponseHeader::new), token: response.token })
     }
 

@@ -2,9 +2,12 @@
 use crate::{
     network::{Condition, Connection, Network},
     pipe::{EndOnDrop, Pipe, unless},
+    witness::Witness,
 };
 use detcd_core::ClientError;
 use detcd_driver::{Caller, Node};
+use detcd_mistakes::messages::KnownRequest;
+use detcd_proto::{Message, etcdserverpb::AuthenticateRequest};
 use detcd_runtime_sim::{Sim, Slot, oneshot};
 use std::{
     fmt,
@@ -23,6 +26,7 @@ pub(crate) struct Channel {
     shared: Arc<Shared>,
     /// Whether requests are sent without a token.
     is_anonymous: bool,
+    pub witness: Witness,
 }
 
 struct Shared {
@@ -33,6 +37,8 @@ struct Shared {
     /// The time after which a silent connection counts as broken.
     silence_ns: Option<u64>,
     require_leader: bool,
+    /// Whether a call with an expired token logs in again, and is repeated.
+    refreshes_token: bool,
     state: Mutex<State>,
 }
 
@@ -41,26 +47,32 @@ struct State {
     /// The members to which a connection is open, as far as the client knows.
     connected: Vec<Slot>,
     caller: Caller,
+    /// The name and the password of the last login.
+    user: Option<(String, String)>,
 }
 
 pub(crate) struct Limits {
     pub timeout_ns: Option<u64>,
     pub silence_ns: Option<u64>,
     pub require_leader: bool,
+    pub refreshes_token: bool,
 }
 
 impl Channel {
     pub fn new(network: Network, endpoints: Vec<Slot>, limits: Limits) -> Channel {
-        let client = network.add_client();
-        let Limits { timeout_ns, silence_ns, require_leader } = limits;
-        let state = Mutex::new(State { endpoints, connected: Vec::new(), caller: Caller::default() });
-        let shared = Shared { network, client, timeout_ns, silence_ns, require_leader, state };
-        Channel { shared: Arc::new(shared), is_anonymous: false }
+        let witness = network.add_client();
+        let client = witness.client;
+        let Limits { timeout_ns, silence_ns, require_leader, refreshes_token } = limits;
+        let state =
+            Mutex::new(State { endpoints, connected: Vec::new(), caller: Caller::default(), user: None });
+        let shared =
+            Shared { network, client, timeout_ns, silence_ns, require_leader, refreshes_token, state };
+        Channel { shared: Arc::new(shared), is_anonymous: false, witness }
     }
 
-    /// The same connections, for calls that etcd-client sends without a token.
-    pub fn without_token(self) -> Channel {
-        Channel { is_anonymous: true, ..self }
+    /// The same connections, for a login.
+    pub fn without_token(&self) -> Channel {
+        Channel { is_anonymous: true, ..self.clone() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -71,8 +83,37 @@ impl Channel {
         &self.shared.network
     }
 
-    pub fn set_caller(&self, caller: Caller) {
-        self.state().caller = caller;
+    pub fn user(&self) -> Option<(String, String)> {
+        self.state().user.clone()
+    }
+
+    /// Sets the token of all later calls. Without a user, they carry none.
+    pub async fn log_in(&self, user: Option<(String, String)>) -> Result<(), Status> {
+        let mut caller = Caller::default();
+        if let Some((name, password)) = user.clone() {
+            let (channel, request) = (self.without_token(), AuthenticateRequest { name, password });
+            let asked = channel.exchange(|node| async move { node.authenticate(request).await });
+            caller = Caller::with_token(&channel.in_time(asked).await?.token);
+        }
+        let mut state = self.state();
+        (state.caller, state.user) = (caller, user);
+        Ok(())
+    }
+
+    /// Makes an attempt, and another after a new login if the token has expired.
+    async fn with_token<T, A>(&self, attempt: impl FnOnce() -> A + Clone) -> Result<T, Status>
+    where
+        A: Future<Output = Result<T, Status>>,
+    {
+        let may_refresh = self.shared.refreshes_token && !self.is_anonymous;
+        let Some(user) = may_refresh.then(|| self.user()).flatten() else { return attempt().await };
+        let first = attempt.clone()();
+        match first.await {
+            Err(error) if error.code() == Code::Unauthenticated => {}
+            result => return result,
+        }
+        self.log_in(Some(user)).await?;
+        attempt().await
     }
 
     pub fn add_endpoint(&self, member: Slot) {
@@ -145,10 +186,55 @@ impl Channel {
     pub async fn call<T, F, A>(&self, ask: F) -> Result<T, Status>
     where
         T: Send + 'static,
-        F: FnOnce(Node<Sim>) -> A + Send + 'static,
+        F: FnOnce(Node<Sim>) -> A + Clone + Send + 'static,
         A: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
-        self.in_time(self.exchange(ask)).await
+        self.with_token(move || self.in_time(self.exchange(ask))).await
+    }
+
+    /// Like [`Channel::call`], for a request that the rules know.
+    pub async fn recorded<T, F, A>(&self, asked: KnownRequest, ask: F) -> Result<T, Status>
+    where
+        T: Message + 'static,
+        F: FnOnce(Node<Sim>) -> A + Clone + Send + 'static,
+        A: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let (call, witness) = (self.witness.called(&asked), self.witness.clone());
+        let noted = move |node| {
+            let answer = ask(node);
+            async move { answer.await.inspect(|response| witness.answered(call, &asked, response)) }
+        };
+        let result = self.call(noted).await;
+        self.witness.told(call, result.as_ref().err());
+        result
+    }
+
+    /// Opens a stream of the pieces of one answer. An error before the first piece is that of the call, as with tonic.
+    pub async fn pieces<T, F, A, I>(&self, ask: F) -> Result<Incoming<T>, Status>
+    where
+        T: Send + 'static,
+        F: FnOnce(Node<Sim>) -> A + Clone + Send + 'static,
+        A: Future<Output = Result<I, ClientError>> + Send + 'static,
+        I: Iterator<Item = T> + Send + 'static,
+    {
+        let serve = move |node, responses: Responses<T>| {
+            let pieces = ask(node);
+            Ok(async move {
+                let pieces = pieces.await?;
+                for piece in pieces {
+                    responses.send(piece).await;
+                }
+                Ok(())
+            })
+        };
+        let attempt = move || async move {
+            let mut incoming = self.stream(Pipe::<()>::default(), serve).await?;
+            if let Some(first) = incoming.message().await? {
+                incoming.pipe.put_back(Ok(first));
+            }
+            Ok(incoming)
+        };
+        self.with_token(move || self.in_time(attempt())).await
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {

@@ -17,17 +17,19 @@ use crate::{
     },
     lock::{LockClient, LockOptions, LockResponse, UnlockResponse},
     maintenance::{
-        AlarmAction, AlarmOptions, AlarmResponse, AlarmType, ClusterClient, DefragmentResponse,
-        HashKvResponse, HashResponse, MaintenanceClient, MemberListResponse, MoveLeaderResponse,
-        StatusResponse,
+        AlarmAction, AlarmOptions, AlarmResponse, AlarmType, DefragmentResponse, HashKvResponse,
+        HashResponse, MaintenanceClient, MoveLeaderResponse, SnapshotStreaming, StatusResponse,
+    },
+    members::{
+        ClusterClient, MemberAddOptions, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
+        MemberRemoveResponse, MemberUpdateResponse,
     },
     network::Network,
     txn::{Txn, TxnResponse},
     watch::{WatchClient, WatchOptions, WatchStream},
 };
-use detcd_driver::Caller;
 use detcd_runtime_sim::{Slot, client_url};
-use std::time::Duration;
+use std::{panic::Location, time::Duration};
 
 /// A client of the simulation's members. Each call goes to a random endpoint, as in etcd-client. A stream stays with
 /// its member.
@@ -36,7 +38,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
-    options: ConnectOptions,
+    require_leader: bool,
 }
 
 impl Client {
@@ -59,10 +61,11 @@ impl Client {
             timeout_ns: options.timeout.map(nanos),
             silence_ns: options.keep_alive.map(|(interval, timeout)| nanos(interval.saturating_add(timeout))),
             require_leader: options.require_leader,
+            refreshes_token: options.refreshes_token,
         };
-        let client = Client { channel: Channel::new(network, endpoints, limits), options };
-        client.refresh_token().await?;
-        Ok(client)
+        let channel = Channel::new(network, endpoints, limits);
+        channel.log_in(options.user).await?;
+        Ok(Client { channel, require_leader: options.require_leader })
     }
 
     pub async fn add_endpoint<E: AsRef<str>>(&self, endpoint: E) -> Result<()> {
@@ -75,27 +78,20 @@ impl Client {
         Ok(())
     }
 
-    /// Logs in again with the user of the options, if there is one.
+    /// Logs in again with the last user, if there is one.
     pub async fn refresh_token(&self) -> Result<()> {
-        self.log_in(self.options.user.clone()).await
+        Ok(self.channel.log_in(self.channel.user()).await?)
     }
 
     pub async fn update_user(&mut self, user: Option<(String, String)>) -> Result<()> {
-        self.log_in(user.clone()).await?;
-        self.options.user = user;
-        Ok(())
+        Ok(self.channel.log_in(user).await?)
     }
 
-    /// Sets the token of all later calls. Without a user, they carry none.
-    async fn log_in(&self, user: Option<(String, String)>) -> Result<()> {
-        let caller = match user {
-            Some((name, password)) => {
-                Caller::with_token(self.auth_client().authenticate(name, password).await?.token())
-            }
-            None => Caller::default(),
-        };
-        self.channel.set_caller(caller);
-        Ok(())
+    /// The same client, whose requests name this line of the application.
+    pub(crate) fn called_at(&self, caller: &'static Location<'static>) -> Client {
+        let mut client = self.clone();
+        client.channel.witness.caller = Some(caller);
+        client
     }
 
     pub fn kv_client(&self) -> KvClient {
@@ -103,11 +99,11 @@ impl Client {
     }
 
     pub fn watch_client(&self) -> WatchClient {
-        WatchClient::new(self.channel.clone(), self.options.require_leader)
+        WatchClient::new(self.channel.clone(), self.require_leader)
     }
 
     pub fn lease_client(&self) -> LeaseClient {
-        LeaseClient::new(self.channel.clone())
+        LeaseClient { channel: self.channel.clone() }
     }
 
     pub fn lock_client(&self) -> LockClient {
@@ -123,7 +119,7 @@ impl Client {
     }
 
     pub fn cluster_client(&self) -> ClusterClient {
-        ClusterClient::new(self.channel.clone())
+        ClusterClient { channel: self.channel.clone() }
     }
 
     pub fn maintenance_client(&self) -> MaintenanceClient {
@@ -171,23 +167,40 @@ impl Client {
         hash_kv(revision: i64) -> HashKvResponse;
         status() -> StatusResponse;
         defragment() -> DefragmentResponse;
+        snapshot() -> SnapshotStreaming;
         move_leader(target_id: u64) -> MoveLeaderResponse;
     }
 
     forwarded! { cluster_client:
         member_list() -> MemberListResponse;
+        member_remove(id: u64) -> MemberRemoveResponse;
+        member_update(id: u64, url: impl Into<Vec<String>>) -> MemberUpdateResponse;
+        member_promote(id: u64) -> MemberPromoteResponse;
+    }
+
+    /// The new member never starts: a simulation has only its first members.
+    pub async fn member_add<E: AsRef<str>, S: AsRef<[E]>>(
+        &mut self,
+        urls: S,
+        options: Option<MemberAddOptions>,
+    ) -> Result<MemberAddResponse> {
+        let urls: Vec<String> = urls.as_ref().iter().map(|url| with_scheme(url.as_ref())).collect();
+        self.cluster_client().member_add(urls, options).await
     }
 }
 
 /// The member that serves a URL.
 fn member_at(network: &Network, url: &str) -> Result<Slot> {
-    let uri = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-    let uri: http::Uri = uri.parse()?;
+    let uri: http::Uri = with_scheme(url).parse()?;
     let known: Vec<String> = (0..network.members()).map(client_url).collect();
     let named = uri.scheme_str().zip(uri.authority()).map(|(scheme, at)| format!("{scheme}://{at}"));
     known.iter().position(|known| Some(known) == named.as_ref()).ok_or_else(|| {
         Error::InvalidArgs(format!("no simulated member has the URL {url}; there are {}", known.join(", ")))
     })
+}
+
+fn with_scheme(url: &str) -> String {
+    if url.contains("://") { url.to_owned() } else { format!("http://{url}") }
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -201,15 +214,28 @@ pub struct ConnectOptions {
     keep_alive: Option<(Duration, Duration)>,
     timeout: Option<Duration>,
     require_leader: bool,
+    refreshes_token: bool,
 }
 
 impl ConnectOptions {
     pub const fn new() -> Self {
-        ConnectOptions { user: None, keep_alive: None, timeout: None, require_leader: false }
+        ConnectOptions {
+            user: None,
+            keep_alive: None,
+            timeout: None,
+            require_leader: false,
+            refreshes_token: false,
+        }
     }
 
     pub fn with_user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = Some((name.into(), password.into()));
+        self
+    }
+
+    /// A call whose token has expired logs in again, and is repeated. Watches and renewals are not.
+    pub fn with_auto_token_refresh(mut self, refresh_expired_token: bool) -> Self {
+        self.refreshes_token = refresh_expired_token;
         self
     }
 

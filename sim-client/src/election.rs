@@ -31,7 +31,7 @@ impl ElectionClient {
         lease: i64,
     ) -> Result<CampaignResponse> {
         let request = pb::CampaignRequest { name: bytes(name), lease, value: bytes(value) };
-        let response = self.channel.call(|node| async move { node.campaign(request).await }).await?;
+        let response = recorded!(self.campaign(request) as Campaign);
         Ok(CampaignResponse {
             header: response.header.map(ResponseHeader::new),
             leader: response.leader.map(LeaderKey),
@@ -69,7 +69,7 @@ impl ElectionClient {
     pub async fn resign(&mut self, option: Option<ResignOptions>) -> Result<ResignResponse> {
         let leader = option.unwrap_or_default().leader.map(|leader| leader.0);
         let request = pb::ResignRequest { leader };
-        acknowledged!(self.resign(request) -> ResignResponse)
+        acknowledged!(self.resign(request) as Resign -> ResignResponse)
     }
 }
 

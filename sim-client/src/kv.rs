@@ -1,13 +1,21 @@
 //! The KV service: get, put, delete, compact.
 use crate::{
     ResponseHeader,
-    channel::Channel,
+    channel::{Channel, Incoming},
     error::Result,
     txn::{Txn, TxnResponse},
     types::{KeyRange, KeyValue, bytes, pairs},
+    witness::Witness,
 };
 use bytes::Bytes;
+use detcd_mistakes::messages::KnownRequest;
 use detcd_proto::etcdserverpb as pb;
+use futures_util::{Stream, StreamExt as _};
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
 
 pub use detcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
@@ -33,15 +41,28 @@ impl KvClient {
         value: impl Into<Vec<u8>>,
         options: Option<PutOptions>,
     ) -> Result<PutResponse> {
-        let request = options.unwrap_or_default().build(key, value);
-        let response = self.channel.call(|node| async move { node.put(request).await }).await?;
-        Ok(PutResponse::new(response))
+        Ok(PutResponse::new(recorded!(self.put(options.unwrap_or_default().build(key, value)) as Put)))
     }
 
     pub async fn get(&mut self, key: impl Into<Vec<u8>>, options: Option<GetOptions>) -> Result<GetResponse> {
-        let request = options.unwrap_or_default().build(key);
-        let response = self.channel.call(|node| async move { node.range(request).await }).await?;
-        Ok(GetResponse::new(response))
+        Ok(GetResponse::new(recorded!(self.range(options.unwrap_or_default().build(key)) as Range)))
+    }
+
+    /// Reads a range in pieces of one revision. Only the last piece has a header and the count.
+    pub async fn get_stream(
+        &mut self,
+        key: impl Into<Vec<u8>>,
+        options: Option<GetOptions>,
+    ) -> Result<GetStreamResponse> {
+        let (request, witness) = (options.unwrap_or_default().build(key), self.channel.witness.clone());
+        let asked = KnownRequest::Range(request.clone());
+        let call = witness.called(&asked);
+        let pieces = self.channel.pieces(|node| async move {
+            let mut pieces = node.range_stream(request).await?;
+            Ok(std::iter::from_fn(move || pieces.next_piece()?.range_response))
+        });
+        let pieces = pieces.await.inspect_err(|error| witness.told(call, Some(error)))?;
+        Ok(GetStreamResponse { pieces, witness, asked, call })
     }
 
     pub async fn delete(
@@ -49,9 +70,9 @@ impl KvClient {
         key: impl Into<Vec<u8>>,
         options: Option<DeleteOptions>,
     ) -> Result<DeleteResponse> {
-        let request = options.unwrap_or_default().build(key);
-        let response = self.channel.call(|node| async move { node.delete_range(request).await }).await?;
-        Ok(DeleteResponse::new(response))
+        Ok(DeleteResponse::new(
+            recorded!(self.delete_range(options.unwrap_or_default().build(key)) as Delete),
+        ))
     }
 
     /// Makes the revisions before this one unreadable.
@@ -66,9 +87,43 @@ impl KvClient {
     }
 
     pub async fn txn(&mut self, txn: Txn) -> Result<TxnResponse> {
-        let request = txn.build();
-        let response = self.channel.call(|node| async move { node.txn(request).await }).await?;
-        Ok(TxnResponse::new(response))
+        Ok(TxnResponse::new(recorded!(self.txn(txn.build()) as Txn)))
+    }
+}
+
+/// The pieces of a range.
+pub struct GetStreamResponse {
+    pieces: Incoming<pb::RangeResponse>,
+    witness: Witness,
+    asked: KnownRequest,
+    call: usize,
+}
+
+impl GetStreamResponse {
+    /// The next piece; None after the last one.
+    pub async fn message(&mut self) -> Result<Option<GetResponse>> {
+        self.next().await.transpose()
+    }
+}
+
+impl Stream for GetStreamResponse {
+    type Item = Result<GetResponse>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(piece) = ready!(self.pieces.poll_next(cx)) else { return Poll::Ready(None) };
+        if let Ok(piece) = &piece {
+            self.witness.answered(self.call, &self.asked, piece);
+        }
+        if !piece.as_ref().is_ok_and(|piece| piece.header.is_none()) {
+            self.witness.told(self.call, piece.as_ref().err());
+        }
+        Poll::Ready(Some(piece.map(GetResponse::new).map_err(Into::into)))
+    }
+}
+
+impl fmt::Debug for GetStreamResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GetStreamResponse").finish_non_exhaustive()
     }
 }
 
@@ -136,7 +191,7 @@ impl PutResponse {
 #[derive(Debug, Default, Clone)]
 pub struct GetOptions {
     request: pb::RangeRequest,
-    key_range: KeyRange,
+    pub(crate) key_range: KeyRange,
 }
 
 impl GetOptions {
@@ -212,7 +267,7 @@ impl GetResponse {
 #[derive(Debug, Default, Clone)]
 pub struct DeleteOptions {
     prev_kv: bool,
-    key_range: KeyRange,
+    pub(crate) key_range: KeyRange,
 }
 
 impl DeleteOptions {

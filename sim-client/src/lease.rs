@@ -4,28 +4,25 @@ use crate::{
     channel::{Channel, Incoming, Responses},
     error::{Error, Result},
     pipe::{EndOnDrop, Pipe},
+    witness::RenewalNotes,
 };
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::Sim;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use std::{
     fmt,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 #[derive(Clone)]
 pub struct LeaseClient {
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 impl LeaseClient {
-    pub(crate) fn new(channel: Channel) -> LeaseClient {
-        LeaseClient { channel: channel.without_token() }
-    }
-
     /// `ttl` is in seconds. Members grant at least one and a half election timeouts.
     pub async fn grant(
         &mut self,
@@ -33,7 +30,7 @@ impl LeaseClient {
         options: Option<LeaseGrantOptions>,
     ) -> Result<LeaseGrantResponse> {
         let request = pb::LeaseGrantRequest { ttl, id: options.unwrap_or_default().id };
-        let response = self.channel.call(move |node| async move { node.lease_grant(request).await }).await?;
+        let response = recorded!(self.lease_grant(request) as Grant);
         let pb::LeaseGrantResponse { header, id, ttl, error } = response;
         Ok(LeaseGrantResponse { header: header.map(ResponseHeader::new), id, ttl, error })
     }
@@ -41,17 +38,18 @@ impl LeaseClient {
     /// Ends a lease and deletes its keys.
     pub async fn revoke(&mut self, id: i64) -> Result<LeaseRevokeResponse> {
         let request = pb::LeaseRevokeRequest { id };
-        acknowledged!(self.lease_revoke(request) -> LeaseRevokeResponse)
+        acknowledged!(self.lease_revoke(request) as Revoke -> LeaseRevokeResponse)
     }
 
     /// Renews a lease, and opens a stream to renew it again. The stream stays with one member.
     pub async fn keep_alive(&mut self, id: i64) -> Result<(LeaseKeeper, LeaseKeepAliveStream)> {
         let sent = Pipe::default();
-        let mut keeper = LeaseKeeper { id, requests: EndOnDrop(sent.clone()) };
+        let notes = self.channel.witness.renewals();
+        let mut keeper = LeaseKeeper { id, requests: EndOnDrop(sent.clone()), notes: notes.clone() };
         keeper.keep_alive().await?;
         let responses =
             self.channel.open(sent.clone(), |node, responses| Ok(renew(node, EndOnDrop(sent), responses)));
-        let mut stream = LeaseKeepAliveStream { responses: responses.await? };
+        let mut stream = LeaseKeepAliveStream { responses: responses.await?, notes };
         match stream.message().await? {
             Some(response) if response.ttl() > 0 => Ok((keeper, stream)),
             Some(_) => Err(Error::LeaseKeepAliveError("lease not found".to_owned())),
@@ -116,6 +114,15 @@ responses! {
     LeaseLeasesResponse { borrowed leases: Vec<LeaseStatus> as &[LeaseStatus] }
 }
 
+impl LeaseTimeToLiveResponse {
+    pub(crate) fn without_prefix(mut self, prefix: &[u8]) -> Self {
+        for key in self.keys.iter_mut().filter(|key| key.starts_with(prefix)) {
+            key.drain(..prefix.len());
+        }
+        self
+    }
+}
+
 #[derive(Debug, Default, Clone)]
 pub struct LeaseGrantOptions {
     id: i64,
@@ -170,6 +177,7 @@ impl LeaseStatus {
 pub struct LeaseKeeper {
     id: i64,
     requests: EndOnDrop<i64>,
+    notes: RenewalNotes,
 }
 
 impl LeaseKeeper {
@@ -180,6 +188,7 @@ impl LeaseKeeper {
     /// Asks for more time. The answer comes on the [`LeaseKeepAliveStream`].
     pub async fn keep_alive(&mut self) -> Result<()> {
         if self.requests.0.push(self.id) {
+            self.notes.asked(self.id);
             Ok(())
         } else {
             Err(Error::LeaseKeepAliveError("channel closed".to_owned()))
@@ -193,15 +202,21 @@ impl fmt::Debug for LeaseKeeper {
     }
 }
 
-#[derive(Debug)]
 pub struct LeaseKeepAliveStream {
     responses: Incoming<pb::LeaseKeepAliveResponse>,
+    notes: RenewalNotes,
+}
+
+impl fmt::Debug for LeaseKeepAliveStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LeaseKeepAliveStream").finish_non_exhaustive()
+    }
 }
 
 impl LeaseKeepAliveStream {
     /// The next response; None at the end of the stream.
     pub async fn message(&mut self) -> Result<Option<LeaseKeepAliveResponse>> {
-        Ok(self.responses.message().await?.map(LeaseKeepAliveResponse::new))
+        self.next().await.transpose()
     }
 }
 
@@ -209,6 +224,8 @@ impl Stream for LeaseKeepAliveStream {
     type Item = Result<LeaseKeepAliveResponse>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.responses.poll_next(cx).map(|next| next.map(|it| Ok(LeaseKeepAliveResponse::new(it?))))
+        let next = ready!(self.responses.poll_next(cx));
+        self.notes.read(next.as_ref());
+        Poll::Ready(next.map(|it| Ok(LeaseKeepAliveResponse::new(it?))))
     }
 }

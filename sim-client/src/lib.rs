@@ -1,6 +1,6 @@
 //! Tests of applications that use etcd, with real members in a simulated world.
 //!
-//! This crate has the names, options, results and errors of [etcd-client](https://docs.rs/etcd-client) 0.19, and talks
+//! This crate has the names, options, results and errors of [etcd-client](https://docs.rs/etcd-client) 0.21, and talks
 //! to members of detcd, the code that ships, which run beside the application on [madsim](https://docs.rs/madsim).
 //! Members crash, connections break, answers get lost, and a seed repeats all of it:
 //!
@@ -21,7 +21,8 @@
 //! }
 //! ```
 //!
-//! A failed assertion, in any task, reports the seed, the faults before it, and the command that repeats the run.
+//! A failed assertion, in any task, reports the seed, the faults before it, the mistakes that the
+//! application's requests show, and the command that repeats the run.
 //!
 //! # Set-up
 //!
@@ -36,7 +37,7 @@
 //!
 //! # Differences from etcd-client
 //!
-//! - The calls that change members, snapshots, and the clients for key prefixes are missing.
+//! - A member that a client adds never starts.
 //! - TLS and raw channels are missing. URLs are those of the simulation's members.
 
 #[macro_use]
@@ -54,12 +55,15 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod members;
+mod namespace;
 mod network;
 mod pipe;
 mod simulation;
 mod txn;
 mod types;
 mod watch;
+mod witness;
 
 pub use auth::{
     AuthClient, AuthDisableResponse, AuthEnableResponse, AuthenticateResponse, Permission, PermissionType,
@@ -77,8 +81,8 @@ pub use election::{
 pub use error::Error;
 pub use faults::{Fault, Faults};
 pub use kv::{
-    CompactionOptions, CompactionResponse, DeleteOptions, DeleteResponse, GetOptions, GetResponse, KvClient,
-    PutOptions, PutResponse, SortOrder, SortTarget,
+    CompactionOptions, CompactionResponse, DeleteOptions, DeleteResponse, GetOptions, GetResponse,
+    GetStreamResponse, KvClient, PutOptions, PutResponse, SortOrder, SortTarget,
 };
 pub use lease::{
     LeaseClient, LeaseGrantOptions, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseKeepAliveStream,
@@ -87,10 +91,15 @@ pub use lease::{
 };
 pub use lock::{LockClient, LockOptions, LockResponse, UnlockResponse};
 pub use maintenance::{
-    AlarmAction, AlarmMember, AlarmOptions, AlarmResponse, AlarmType, ClusterClient, DefragmentResponse,
-    HashKvResponse, HashResponse, MaintenanceClient, Member, MemberListResponse, MoveLeaderResponse,
-    StatusResponse,
+    AlarmAction, AlarmMember, AlarmOptions, AlarmResponse, AlarmType, DefragmentResponse, DowngradeInfo,
+    DowngradeOptions, DowngradeResponse, HashKvResponse, HashResponse, MaintenanceClient, MoveLeaderResponse,
+    SnapshotResponse, SnapshotStreaming, StatusResponse,
 };
+pub use members::{
+    ClusterClient, Member, MemberAddOptions, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
+    MemberRemoveResponse, MemberUpdateResponse,
+};
+pub use namespace::{KvClientPrefix, LeaseClientPrefix};
 pub use simulation::{Failure, Simulation};
 pub use txn::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
 pub use types::{KeyValue, ResponseHeader};

@@ -16,13 +16,13 @@ impl LockClient {
         options: Option<LockOptions>,
     ) -> Result<LockResponse> {
         let request = pb::LockRequest { name: bytes(name), lease: options.unwrap_or_default().lease };
-        let response = self.channel.call(|node| async move { node.lock(request).await }).await?;
+        let response = recorded!(self.lock(request) as Lock);
         Ok(LockResponse { header: response.header.map(ResponseHeader::new), key: response.key.into() })
     }
 
     pub async fn unlock(&mut self, key: impl Into<Vec<u8>>) -> Result<UnlockResponse> {
         let request = pb::UnlockRequest { key: bytes(key) };
-        acknowledged!(self.unlock(request) -> UnlockResponse)
+        acknowledged!(self.unlock(request) as Unlock -> UnlockResponse)
     }
 }
 

@@ -80,8 +80,11 @@ macro_rules! text_getters {
 /// has the same name, or the one after `as`.
 macro_rules! forwarded {
     ($service:ident: $($name:ident $(as $method:ident)? ($($argument:ident: $of:ty),*) -> $response:ty;)*) => {$(
-        pub async fn $name(&mut self, $($argument: $of),*) -> $crate::error::Result<$response> {
-            forwarded!(@call self.$service(), $($method)? $name; $($argument),*).await
+        // An `async fn` cannot know its caller.
+        #[track_caller]
+        pub fn $name(&mut self, $($argument: $of),*) -> impl Future<Output = $crate::error::Result<$response>> {
+            let mut service = self.called_at(std::panic::Location::caller()).$service();
+            async move { forwarded!(@call service, $($method)? $name; $($argument),*).await }
         }
     )*};
     (@call $client:expr, $method:ident $($name:ident)?; $($argument:ident),*) => {
@@ -119,8 +122,21 @@ macro_rules! key_ranges {
     )*};
 }
 
+/// Sends a request that the rules know as `$kind`, and returns the member's response.
+macro_rules! recorded {
+    ($client:ident.$call:ident($request:expr) as $kind:ident) => {{
+        let request = $request;
+        let asked = detcd_mistakes::messages::KnownRequest::$kind(request.clone());
+        $client.channel.recorded(asked, move |node| async move { node.$call(request).await }).await?
+    }};
+}
+
 /// Sends a request whose response has a header and nothing else.
 macro_rules! acknowledged {
+    ($client:ident.$call:ident($request:expr) as $kind:ident -> $response:ident) => {{
+        let response = recorded!($client.$call($request) as $kind);
+        Ok($response { header: response.header.map($crate::ResponseHeader::new) })
+    }};
     ($client:ident.$call:ident($request:expr) -> $response:ident) => {{
         let request = $request;
         let response = $client.channel.call(move |node| async move { node.$call(request).await }).await?;

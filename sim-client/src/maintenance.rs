@@ -1,67 +1,38 @@
-//! The Cluster and Maintenance services, as far as they do not change the members.
-use crate::{ResponseHeader, channel::Channel, error::Result};
+//! The Maintenance service.
+use crate::{
+    ResponseHeader,
+    channel::{Channel, Incoming},
+    error::Result,
+};
 use detcd_proto::etcdserverpb as pb;
 
 pub use detcd_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
 
-#[derive(Clone)]
-pub struct ClusterClient {
-    channel: Channel,
-}
-
-impl ClusterClient {
-    pub(crate) fn new(channel: Channel) -> ClusterClient {
-        ClusterClient { channel: channel.without_token() }
-    }
-
-    pub async fn member_list(&mut self) -> Result<MemberListResponse> {
-        // etcd-client leaves `linearizable` out.
-        let request = pb::MemberListRequest { linearizable: false };
-        let response = self.channel.call(move |node| async move { node.member_list(request).await }).await?;
-        Ok(MemberListResponse {
-            header: response.header.map(ResponseHeader::new),
-            members: response.members.into_iter().map(Member).collect(),
-        })
-    }
-}
-
 responses! {
-    MemberListResponse { borrowed members: Vec<Member> as &[Member] }
-    StatusResponse { private status: pb::StatusResponse }
+    StatusResponse {
+        private status: pb::StatusResponse,
+        borrowed downgrade_info: Option<DowngradeInfo> as Option<&DowngradeInfo>,
+    }
     AlarmResponse { borrowed alarms: Vec<AlarmMember> as &[AlarmMember] }
     HashResponse { copied hash: u32 }
     HashKvResponse {
         copied hash: u32,
         /// The revision of the last compaction.
         copied compact_version: i64,
+        /// The revision up to which the keys are hashed.
+        copied hash_revision: i64,
+    }
+    SnapshotResponse {
+        copied remaining_bytes: u64,
+        private blob: bytes::Bytes,
+        borrowed version: String as &str,
+    }
+    DowngradeResponse {
+        /// The version of the cluster.
+        borrowed version: String as &str,
     }
     MoveLeaderResponse {}
     DefragmentResponse {}
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct Member(pb::Member);
-
-impl Member {
-    pub const fn id(&self) -> u64 {
-        self.0.id
-    }
-
-    pub fn name(&self) -> &str {
-        &self.0.name
-    }
-
-    pub fn peer_urls(&self) -> &[String] {
-        &self.0.peer_urls
-    }
-
-    pub fn client_urls(&self) -> &[String] {
-        &self.0.client_urls
-    }
-
-    pub const fn is_learner(&self) -> bool {
-        self.0.is_learner
-    }
 }
 
 #[derive(Clone)]
@@ -74,7 +45,8 @@ impl MaintenanceClient {
     pub async fn status(&mut self) -> Result<StatusResponse> {
         let response = self.channel.call(|node| async move { node.status().await }).await?;
         let header = response.header.map(ResponseHeader::new);
-        Ok(StatusResponse { header, status: response })
+        let downgrade_info = response.downgrade_info.clone().map(DowngradeInfo);
+        Ok(StatusResponse { header, status: response, downgrade_info })
     }
 
     /// Transfers the leadership. Only the leader does so; other members answer with an error.
@@ -114,7 +86,29 @@ impl MaintenanceClient {
             header: response.header.map(ResponseHeader::new),
             hash: response.hash,
             compact_version: response.compact_revision,
+            hash_revision: response.hash_revision,
         })
+    }
+
+    /// The keyspace of the member that answers, as a file in pieces.
+    pub async fn snapshot(&mut self) -> Result<SnapshotStreaming> {
+        let pieces = self.channel.pieces(|node| async move {
+            let mut pieces = node.snapshot().await?;
+            Ok(std::iter::from_fn(move || pieces.next_piece()))
+        });
+        Ok(SnapshotStreaming(pieces.await?))
+    }
+
+    pub async fn downgrade(&mut self, options: DowngradeOptions) -> Result<DowngradeResponse> {
+        use pb::downgrade_request::DowngradeAction;
+        let (action, version) = match options {
+            DowngradeOptions::Validate(version) => (DowngradeAction::Validate, version),
+            DowngradeOptions::Enable(version) => (DowngradeAction::Enable, version),
+            DowngradeOptions::Cancel => (DowngradeAction::Cancel, String::new()),
+        };
+        let request = pb::DowngradeRequest { action: action.into(), version };
+        let response = self.channel.call(|node| async move { node.downgrade(request).await }).await?;
+        Ok(DowngradeResponse { header: response.header.map(ResponseHeader::new), version: response.version })
     }
 
     pub async fn defragment(&mut self) -> Result<DefragmentResponse> {
@@ -159,6 +153,53 @@ impl StatusResponse {
 
     pub fn is_learner(&self) -> bool {
         self.status.is_learner
+    }
+
+    pub fn storage_version(&self) -> &str {
+        &self.status.storage_version
+    }
+
+    pub fn db_size_quota(&self) -> i64 {
+        self.status.db_size_quota
+    }
+}
+
+/// A step of a downgrade, with the version that it leads to.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum DowngradeOptions {
+    Validate(String),
+    Enable(String),
+    Cancel,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct DowngradeInfo(pb::DowngradeInfo);
+
+impl DowngradeInfo {
+    pub fn enabled(&self) -> bool {
+        self.0.enabled
+    }
+
+    pub fn target_version(&self) -> &str {
+        &self.0.target_version
+    }
+}
+
+impl SnapshotResponse {
+    pub fn blob(&self) -> &[u8] {
+        &self.blob
+    }
+}
+
+#[derive(Debug)]
+pub struct SnapshotStreaming(Incoming<pb::SnapshotResponse>);
+
+impl SnapshotStreaming {
+    /// The next piece; None after the last one.
+    pub async fn message(&mut self) -> Result<Option<SnapshotResponse>> {
+        Ok(self.0.message().await?.map(|pb::SnapshotResponse { header, remaining_bytes, blob, version }| {
+            SnapshotResponse { header: header.map(ResponseHeader::new), remaining_bytes, blob, version }
+        }))
     }
 }
 

@@ -1,6 +1,9 @@
 //! The network between clients and members. It behaves as TCP does: data sent over a cut link arrives when the link
 //! heals, and a connection breaks when its member dies.
-use crate::journal::Journal;
+use crate::{
+    journal::Journal,
+    witness::{Requests, Witness},
+};
 use detcd_core::RaftStatus;
 use detcd_driver::Node;
 use detcd_runtime_sim::{Concern, Latency, Nodes, Rng, Sim, Slot, WorldHandle, founder};
@@ -22,6 +25,7 @@ struct Shared {
     handle: WorldHandle,
     nodes: Nodes,
     journal: Journal,
+    requests: Requests,
     state: Mutex<State>,
 }
 
@@ -59,7 +63,14 @@ thread_local! {
 }
 
 impl Network {
-    pub fn new(seed: u64, members: usize, handle: WorldHandle, nodes: Nodes, journal: Journal) -> Network {
+    pub fn new(
+        seed: u64,
+        members: usize,
+        handle: WorldHandle,
+        nodes: Nodes,
+        journal: Journal,
+        requests: Requests,
+    ) -> Network {
         let state = State {
             rng: Rng::new(seed, Concern::Workload),
             cut_members: vec![0; members],
@@ -67,7 +78,7 @@ impl Network {
             lost_permille: 0,
             is_calm: false,
         };
-        Network(Arc::new(Shared { handle, nodes, journal, state: Mutex::new(state) }))
+        Network(Arc::new(Shared { handle, nodes, journal, requests, state: Mutex::new(state) }))
     }
 
     /// The network of the simulation that calls this.
@@ -96,11 +107,13 @@ impl Network {
         self.state().cut_members.len()
     }
 
-    /// Adds a client, and returns its number.
-    pub fn add_client(&self) -> usize {
+    /// Adds a client. Its witness has its number.
+    pub fn add_client(&self) -> Witness {
         let mut state = self.state();
+        let client = state.cut_clients.len();
         state.cut_clients.push(0);
-        state.cut_clients.len() - 1
+        self.0.requests.add_client(client);
+        Witness { requests: self.0.requests.clone(), handle: self.0.handle.clone(), client, caller: None }
     }
 
     pub fn clients(&self) -> usize {
@@ -173,12 +186,14 @@ impl Network {
         members().find(|&member| Some(founder(member).id) == newest.leader)
     }
 
-    /// The term, if every member serves clients and follows the same leader.
+    /// The term, if every member serves clients and follows the same leader. Members that a client has removed do not count.
     pub fn agreed_term(&self) -> Option<u64> {
+        let latest = self.node(self.leader()?)?.0.latest();
+        let RaftStatus { leader, term, .. } = latest.raft_status;
+        let is_member = |slot: &Slot| latest.view.members.iter().any(|member| member.id == founder(*slot).id);
         let status = |member| Some(self.node(member)?.0.latest().raft_status);
-        let RaftStatus { leader, term, .. } = status(0)?;
         let agrees = |member| status(member).is_some_and(|it| it.leader == leader && it.term == term);
-        (leader.is_some() && (1..self.members()).all(agrees)).then_some(term)
+        (leader.is_some() && (0..self.members()).filter(is_member).all(agrees)).then_some(term)
     }
 
     pub fn is_cut(&self, client: usize, member: Slot) -> bool {

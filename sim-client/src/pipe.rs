@@ -49,6 +49,11 @@ impl<T> Pipe<T> {
         true
     }
 
+    /// Makes an item that was read the next one again.
+    pub fn put_back(&self, item: T) {
+        self.lock().items.push_front(item);
+    }
+
     /// Closes the pipe for pushes. Unread items can still be read.
     pub fn end(&self) {
         let waker = {

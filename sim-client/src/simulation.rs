@@ -4,6 +4,7 @@ use crate::{
     faults::{Faults, inject},
     journal::{Journal, Seconds},
     network::Network,
+    witness::Requests,
 };
 use detcd_core::{ClusterId, Config, Member};
 use detcd_runtime_sim::{
@@ -15,6 +16,7 @@ use std::{
     env, fmt,
     future::Future,
     panic::AssertUnwindSafe,
+    path::Path,
     sync::{Arc, Mutex, PoisonError},
     thread,
     time::Duration,
@@ -33,6 +35,8 @@ const CHECK_NS: u64 = 50_000_000;
 
 /// The time after which a member that stopped by itself starts again.
 const RESTART_NS: u64 = 500_000_000;
+
+const FINDINGS_SHOWN: usize = 3;
 
 const NO_MADSIM: &str = "this build cannot simulate, because it lacks `--cfg madsim`. Run: \
     RUSTFLAGS='--cfg madsim' cargo test --target-dir target/sim";
@@ -118,10 +122,10 @@ impl Simulation {
         if !HAS_MADSIM {
             panic!("{NO_MADSIM}");
         }
-        let (seed, journal) = (self.seed, Journal::default());
+        let (seed, journal, requests) = (self.seed, Journal::default(), Requests::new());
         let ended = Arc::new(Mutex::new(None));
-        let (noted, ending) = (journal.clone(), ended.clone());
-        let ran = perform(seed, move || self.simulate(application, noted, ending));
+        let (noted, witnessed, ending) = (journal.clone(), requests.clone(), ended.clone());
+        let ran = perform(seed, move || self.simulate(application, noted, witnessed, ending));
         // A task may panic while the simulation is taken down. That says nothing about the application.
         let ended = ended.lock().unwrap_or_else(PoisonError::into_inner).take();
         let why = match (ended, ran) {
@@ -129,17 +133,23 @@ impl Simulation {
             (Some(Err(why)), _) | (None, Err(why)) => why,
             (None, Ok(())) => unreachable!("a run that ends has an outcome"),
         };
-        Err(Failure { seed, why, events: journal.take(), replay: replay(seed) })
+        Err(Failure {
+            seed,
+            why,
+            events: journal.take(),
+            findings: requests.findings(),
+            replay: replay(seed),
+        })
     }
 
-    async fn simulate<T, A, F>(self, application: A, journal: Journal, ended: Ended<T>)
+    async fn simulate<T, A, F>(self, application: A, journal: Journal, requests: Requests, ended: Ended<T>)
     where
         T: Send + 'static,
         A: FnOnce(Cluster) -> F + Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
         let Simulation { seed, members, faults, time_limit } = self;
-        let network = start(seed, members, journal.clone());
+        let network = start(seed, members, journal.clone(), requests.clone());
         network.make_current();
         let handle = network.handle().clone();
         let outcome = if is_ready(&network).await {
@@ -151,6 +161,7 @@ impl Simulation {
         };
         if outcome.is_err() {
             journal.note(handle.now(), "the run fails");
+            requests.end(handle.now());
         }
         *ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
         network.nodes().clear();
@@ -162,7 +173,7 @@ impl Simulation {
 type Ended<T> = Arc<Mutex<Option<Result<T, String>>>>;
 
 /// Creates the world, and starts the members.
-fn start(seed: u64, members: usize, journal: Journal) -> Network {
+fn start(seed: u64, members: usize, journal: Journal, requests: Requests) -> Network {
     let mut rng = Rng::new(seed, Concern::Clocks);
     let mut clock = || Clock {
         origin_ns: rng.below(1_000_000_000_000),
@@ -186,7 +197,7 @@ fn start(seed: u64, members: usize, journal: Journal) -> Network {
             world.start(slot);
         }
     });
-    Network::new(seed, members, handle, nodes, journal)
+    Network::new(seed, members, handle, nodes, journal, requests)
 }
 
 /// The configuration of a member, with etcd's defaults.
@@ -248,11 +259,12 @@ where
     }
 }
 
-/// The failure of a run. `Display` shows the reason, the faults before it, and the command that repeats it.
+/// The failure of a run. `Display` shows the reason, the faults before it, the findings, and the command that repeats it.
 pub struct Failure {
     seed: u64,
     why: String,
     events: Vec<String>,
+    findings: Vec<String>,
     replay: String,
 }
 
@@ -270,6 +282,12 @@ impl Failure {
     pub fn events(&self) -> &[String] {
         &self.events
     }
+
+    /// The mistakes and questions that the rules of `jepsen-like serve` find in the application's requests, in several lines
+    /// each. Mistakes come first.
+    pub fn findings(&self) -> &[String] {
+        &self.findings
+    }
 }
 
 impl fmt::Display for Failure {
@@ -277,6 +295,12 @@ impl fmt::Display for Failure {
         writeln!(f, "seed {} fails: {}", self.seed, self.why)?;
         for event in &self.events {
             writeln!(f, "  {event}")?;
+        }
+        for finding in self.findings.iter().take(FINDINGS_SHOWN) {
+            f.write_str(finding)?;
+        }
+        if self.findings.len() > FINDINGS_SHOWN {
+            writeln!(f, "and {} more findings", self.findings.len() - FINDINGS_SHOWN)?;
         }
         write!(f, "replay: {}", self.replay)
     }
@@ -299,7 +323,8 @@ fn replay(seed: u64) -> String {
     let command = match current.name().filter(|name| *name != "main") {
         Some(test) => {
             let package = env::var("CARGO_PKG_NAME").map_or(String::new(), |name| format!(" -p {name}"));
-            format!("cargo test{package} {test} -- --exact")
+            let build = env::current_exe().map_or(String::new(), |program| build_flags(&program));
+            format!("cargo test{package}{build} {test} -- --exact")
         }
         None => {
             let words: Vec<String> = env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -307,4 +332,44 @@ fn replay(seed: u64) -> String {
         }
     };
     format!("{SEED}={seed} {flags}{command}")
+}
+
+/// The flags with which cargo finds a test program again, instead of building it anew.
+fn build_flags(program: &Path) -> String {
+    // Cargo marks its target directory with this file.
+    let Some(target) = program.ancestors().find(|folder| folder.join(".rustc_info.json").is_file()) else {
+        return String::new();
+    };
+    let mut flags = String::new();
+    if program.ancestors().take_while(|folder| *folder != target).any(|folder| folder.ends_with("release")) {
+        flags += " --release";
+    }
+    let is_default = target.ends_with("target") && target.with_file_name("Cargo.toml").is_file();
+    if !is_default {
+        // A test runs in the folder of its package, and the user may be in another.
+        flags += &format!(" --target-dir '{}'", target.display().to_string().replace('\'', r"'\''"));
+    }
+    flags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::build_flags;
+    use std::fs;
+
+    #[test]
+    fn the_replay_uses_the_build_that_has_failed() {
+        let root = std::env::temp_dir().join(format!("detcd-sim-client-{}", std::process::id()));
+        fs::create_dir_all(root.join("target/sim")).unwrap();
+        for file in ["Cargo.toml", "target/.rustc_info.json", "target/sim/.rustc_info.json"] {
+            fs::write(root.join(file), "").unwrap();
+        }
+        let flags =
+            ["target/debug/deps/t", "target/sim/release/deps/t"].map(|path| build_flags(&root.join(path)));
+        assert_eq!(
+            flags,
+            [String::new(), format!(" --release --target-dir '{}/target/sim'", root.display())]
+        );
+        fs::remove_dir_all(root).unwrap();
+    }
 }

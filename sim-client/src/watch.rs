@@ -5,6 +5,7 @@ use crate::{
     error::{Error, Result},
     pipe::{EndOnDrop, Pipe, first},
     types::{KeyRange, KeyValue},
+    witness::{CloseOnDrop, WatchNotes},
 };
 use detcd_core::ClientError;
 use detcd_driver::{WatchReplies, WatchRequests};
@@ -15,12 +16,12 @@ use detcd_proto::{
     mvccpb,
 };
 use detcd_runtime_sim::Sim;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use std::{
     fmt,
     future::pending,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 pub use detcd_proto::mvccpb::event::EventType;
@@ -48,14 +49,15 @@ impl WatchClient {
         options: Option<WatchOptions>,
     ) -> Result<WatchStream> {
         let sent = Pipe::default();
-        let mut requests = WatchRequestSender(EndOnDrop(sent.clone()));
+        let notes = CloseOnDrop(self.channel.witness.watches());
+        let mut requests = WatchRequestSender(EndOnDrop(sent.clone()), notes.0.clone());
         requests.watch(key, options).await?;
         let require_leader = self.require_leader;
         let responses = self.channel.open(sent.clone(), move |node, responses| {
             let (requests, replies) = node.watch(require_leader)?;
             Ok(serve(requests, replies, EndOnDrop(sent), responses))
         });
-        Ok(WatchStream { requests, responses: WatchResponseStream(responses.await?) })
+        Ok(WatchStream { requests, responses: WatchResponseStream(responses.await?, notes) })
     }
 }
 
@@ -243,7 +245,7 @@ impl WatchStream {
 }
 
 /// The requests of a stream.
-pub struct WatchRequestSender(EndOnDrop<WatchRequest>);
+pub struct WatchRequestSender(EndOnDrop<WatchRequest>, WatchNotes);
 
 impl fmt::Debug for WatchRequestSender {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -261,10 +263,12 @@ impl WatchRequestSender {
     }
 
     pub async fn watch(&mut self, key: impl Into<Vec<u8>>, options: Option<WatchOptions>) -> Result<()> {
-        self.send(RequestUnion::CreateRequest(options.unwrap_or_default().with_key(key).build()))
+        let create = options.unwrap_or_default().with_key(key).build();
+        self.send(RequestUnion::CreateRequest(create.clone())).map(|()| self.1.created(&create))
     }
 
     pub async fn cancel(&mut self, watch_id: i64) -> Result<()> {
+        self.1.cancelled(watch_id);
         self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }))
     }
 
@@ -274,13 +278,18 @@ impl WatchRequestSender {
 }
 
 /// The responses of a stream. Dropping it cancels the watches.
-#[derive(Debug)]
-pub struct WatchResponseStream(Incoming<pb::WatchResponse>);
+pub struct WatchResponseStream(Incoming<pb::WatchResponse>, CloseOnDrop);
+
+impl fmt::Debug for WatchResponseStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WatchResponseStream").finish_non_exhaustive()
+    }
+}
 
 impl WatchResponseStream {
     /// The next response; None at the end of the stream.
     pub async fn message(&mut self) -> Result<Option<WatchResponse>> {
-        Ok(self.0.message().await?.map(WatchResponse::new))
+        self.next().await.transpose()
     }
 }
 
@@ -288,7 +297,9 @@ impl Stream for WatchResponseStream {
     type Item = Result<WatchResponse>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next(cx).map(|next| next.map(|response| Ok(WatchResponse::new(response?))))
+        let next = ready!(self.0.poll_next(cx));
+        self.1.0.read(next.as_ref());
+        Poll::Ready(next.map(|response| Ok(WatchResponse::new(response?))))
     }
 }
 

@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on ends")]
 
 use detcd_sim_client::{
-    Client, Cluster, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType, GetOptions,
-    LeaseGrantOptions, LeaseTimeToLiveOptions, LockOptions, Permission, ProclaimOptions, PutOptions,
-    ResignOptions, Simulation, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse, WatchFilterType,
-    WatchOptions,
+    Client, Cluster, Compare, CompareOp, ConnectOptions, DeleteOptions, DowngradeOptions, Error, EventType,
+    GetOptions, KvClientPrefix, LeaseClientPrefix, LeaseGrantOptions, LeaseTimeToLiveOptions, LockOptions,
+    MemberAddOptions, Permission, ProclaimOptions, PutOptions, ResignOptions, Simulation, SortOrder,
+    SortTarget, Txn, TxnOp, TxnOpResponse, WatchFilterType, WatchOptions,
     madsim::{task, time::sleep},
 };
 use std::{future::Future, time::Duration};
@@ -205,9 +205,13 @@ fn a_user_may_do_what_a_role_permits() {
         let mut ann = Client::connect(&endpoints, Some(options)).await.unwrap();
         assert_eq!(ann.get("k/1", None).await.unwrap().count(), 0);
         assert_eq!(code(ann.put("k/1", "v", None).await).0, Code::PermissionDenied);
-        // As in etcd-client, calls for leases carry no token.
-        let text = "etcdserver: user name is empty";
-        assert_eq!(code(ann.lease_grant(60, None).await), (Code::InvalidArgument, text.to_owned()));
+        ann.lease_grant(60, None).await.unwrap();
+        // A token ends after five idle minutes.
+        let options = ConnectOptions::new().with_user("ann", "word").with_auto_token_refresh(true);
+        let mut refreshing = Client::connect(&endpoints, Some(options)).await.unwrap();
+        sleep(Duration::from_secs(310)).await;
+        assert_eq!(code(ann.get("k/1", None).await).0, Code::Unauthenticated);
+        assert_eq!(refreshing.get("k/1", None).await.unwrap().count(), 0);
         let options = ConnectOptions::new().with_user("ann", "wrong");
         assert_eq!(code(Client::connect(&endpoints, Some(options)).await).0, Code::InvalidArgument);
     });
@@ -265,4 +269,117 @@ fn a_failure_names_its_reason_and_its_command() {
     let limit = Duration::from_secs(3);
     let endless = Simulation::new(5).members(1).time_limit(limit).try_run(|_| std::future::pending::<()>());
     assert_eq!(endless.unwrap_err().reason(), "the application did not end within 3.000 s");
+}
+
+#[test]
+fn a_range_and_a_snapshot_come_in_pieces() {
+    run(|_, mut client| async move {
+        for key in ["a", "b", "c"] {
+            client.put(key, vec![7; 1 << 20], None).await.unwrap();
+        }
+        let all = || GetOptions::new().with_all_keys();
+        let mut stream = client.kv_client().get_stream("", Some(all())).await.unwrap();
+        let mut pieces = Vec::new();
+        while let Some(piece) = stream.message().await.unwrap() {
+            pieces.push(piece.kvs().len());
+        }
+        assert!(pieces.len() > 1 && pieces.iter().sum::<usize>() == 3, "{pieces:?}");
+        assert_eq!(
+            code(client.kv_client().get_stream("", Some(all().with_revision(99))).await).0,
+            Code::OutOfRange
+        );
+
+        let (mut snapshot, mut bytes) = (client.snapshot().await.unwrap(), 0);
+        while let Some(piece) = snapshot.message().await.unwrap() {
+            bytes += piece.blob().len();
+        }
+        // Pages, and their digest.
+        assert!(bytes > 3 << 20 && bytes % 512 == 32, "{bytes}");
+        assert_eq!(client.hash_kv(3).await.unwrap().hash_revision(), 3);
+    });
+}
+
+#[test]
+fn a_downgrade_is_checked() {
+    run(|_, mut client| async move {
+        sleep(Duration::from_secs(10)).await;
+        let mut maintenance = client.maintenance_client();
+        let checked = maintenance.downgrade(DowngradeOptions::Validate("3.6".to_owned())).await.unwrap();
+        assert!(checked.version().starts_with("3.7"), "{checked:?}");
+        let refused = maintenance.downgrade(DowngradeOptions::Enable("3.1".to_owned())).await;
+        assert_eq!(code(refused).0, Code::InvalidArgument);
+        let status = client.status().await.unwrap();
+        assert_eq!(
+            (status.db_size_quota(), status.downgrade_info().map(|it| it.enabled())),
+            (2 << 30, Some(false))
+        );
+    });
+}
+
+#[test]
+fn members_are_added_and_removed() {
+    run(|cluster, mut client| async move {
+        sleep(Duration::from_secs(10)).await;
+        let added =
+            client.member_add(["new:2380"], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
+        let id = added.member().unwrap().id();
+        assert_eq!(added.member_list().len(), 4);
+        assert_eq!(code(client.member_promote(id).await).0, Code::FailedPrecondition);
+        let updated = client.member_update(id, ["http://other:2380".to_owned()]).await.unwrap();
+        assert!(updated.members().iter().any(|member| member.peer_urls() == ["http://other:2380"]));
+        let left = client.member_remove(id).await.unwrap();
+        let follower =
+            left.members().iter().find(|it| Some(it.name()) != cluster.leader().as_deref()).unwrap();
+        client.remove_endpoint(&follower.client_urls()[0]).await.unwrap();
+        assert_eq!(client.member_remove(follower.id()).await.unwrap().members().len(), 2);
+        cluster.heal().await;
+        client.put("a", "1", None).await.unwrap();
+    });
+}
+
+#[test]
+fn a_prefix_is_added_and_taken_off() {
+    run(|_, mut client| async move {
+        let mut inner = KvClientPrefix::new(client.kv_client(), b"app/".to_vec());
+        let lease = client.lease_grant(60, None).await.unwrap().id();
+        client.put("b", "outside", None).await.unwrap();
+        inner.put("a", "1", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+        assert_eq!(client.get("app/a", None).await.unwrap().count(), 1);
+        let found = inner.get("a", Some(GetOptions::new().with_range("z"))).await.unwrap();
+        assert_eq!(found.kvs().iter().map(|kv| kv.key()).collect::<Vec<_>>(), [b"a"]);
+        let txn =
+            Txn::new().when([Compare::value("a", CompareOp::Equal, "1")]).and_then([TxnOp::get("a", None)]);
+        let responses = inner.txn(txn).await.unwrap().op_responses();
+        assert!(matches!(&responses[..], [TxnOpResponse::Get(get)] if get.kvs()[0].key() == b"a"));
+        let mut leases = LeaseClientPrefix::new(client.lease_client(), b"app/".to_vec());
+        let left = leases.time_to_live(lease, Some(LeaseTimeToLiveOptions::new().with_keys())).await.unwrap();
+        assert_eq!(left.keys(), [b"a"]);
+        assert_eq!(inner.delete("", Some(DeleteOptions::new().with_prefix())).await.unwrap().deleted(), 1);
+    });
+}
+
+#[test]
+fn a_failure_names_the_watch_that_skips_an_event() {
+    let run = |start: fn(i64) -> i64| {
+        let failure = Simulation::new(1).try_run(move |cluster| async move {
+            let mut mirror = Client::connect(cluster.endpoints(), None).await.unwrap();
+            let mut writer = Client::connect(cluster.endpoints(), None).await.unwrap();
+            let listed = mirror.get("k/", Some(GetOptions::new().with_prefix())).await.unwrap();
+            writer.put("k/1", "v", None).await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+            let options = WatchOptions::new().with_prefix();
+            let options = options.with_start_revision(start(listed.header().unwrap().revision()));
+            let mut watch = mirror.watch("k/", Some(options)).await.unwrap();
+            task::spawn(async move { while let Ok(Some(_)) = watch.message().await {} });
+            sleep(Duration::from_secs(5)).await;
+            fail("the mirror is empty").await;
+        });
+        failure.unwrap_err().findings().concat()
+    };
+    let text = run(|_| 0);
+    assert!(
+        text.starts_with("MISTAKE  missed-events: ") && text.contains(concat!("client 1 at ", file!(), ":")),
+        "{text}"
+    );
+    assert_eq!(run(|listed| listed + 1), "");
 }

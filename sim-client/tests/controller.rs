@@ -131,6 +131,8 @@ fn a_seed_finds_the_controller_that_trusts_its_election() {
     let failure = (0..50).find_map(|seed| run(seed).err()).expect("one of 50 seeds finds the mistake");
     assert!(failure.reason().starts_with("the register shows"), "{failure}");
     println!("{failure}");
+    let mistakes = failure.findings().iter().filter(|finding| finding.starts_with("MISTAKE"));
+    assert!(mistakes.count() > 0, "{failure}");
     let again = run(failure.seed()).expect_err("the same seed fails again");
     assert_eq!(again.to_string(), failure.to_string());
 }
@@ -139,5 +141,16 @@ fn a_seed_finds_the_controller_that_trusts_its_election() {
 fn a_controller_that_guards_its_writes_loses_none() {
     for simulation in Simulation::seeds(0..50) {
         simulation.members(3).faults(faults()).run(|cluster| test(cluster, Write::Guarded));
+    }
+}
+
+#[test]
+fn a_controller_that_guards_its_writes_is_not_blamed_for_another_failure() {
+    for simulation in Simulation::seeds(0..10) {
+        let failure = simulation.faults(faults()).try_run(|cluster| async {
+            test(cluster, Write::Guarded).await;
+            panic!("something else");
+        });
+        assert_eq!(failure.unwrap_err().findings(), [""; 0]);
     }
 }

@@ -75,6 +75,14 @@ const RULES: &[Rule] = &[
         never_in_tests: RUNTIMES,
     },
     Rule {
+        package: "detcd-mistakes",
+        all_features: true,
+        may_declare: Some(&["detcd-proto", "bytes"]),
+        never_declares: &[],
+        never: &["hyper", "getrandom", "detcd-core"],
+        never_in_tests: RUNTIMES,
+    },
+    Rule {
         package: "detcd-stores",
         all_features: true,
         may_declare: None,

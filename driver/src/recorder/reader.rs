@@ -36,7 +36,7 @@ impl fmt::Display for Unreadable {
                  with version {program}"
             ),
             Unreadable::Short => f.write_str("the recording ends before its first turn"),
-            Unreadable::Damaged => f.write_str("the recording's state is damaged"),
+            Unreadable::Damaged => f.write_str("the recording's head or state is damaged"),
         }
     }
 }
@@ -89,9 +89,28 @@ impl Reading {
         self.is_torn
     }
 
+    /// The number of bytes that a damaged record makes unreadable, if the next one is damaged. A torn record is the last
+    /// one, and is cut off or ends with zeros.
+    pub fn damage(&self) -> Option<usize> {
+        let rest = &self.rest;
+        if split_record(rest).is_some() {
+            return None;
+        }
+        let len = rest.first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        let is_complete = len > 0 && rest.len() >= FRAME + len && rest[FRAME + len - 1] != 0;
+        let is_record =
+            |at: usize| (HEAD..=SUM).contains(&rest[at + FRAME]) && split_record(&rest.slice(at..)).is_some();
+        (is_complete || (1..rest.len().saturating_sub(FRAME)).any(is_record)).then_some(rest.len())
+    }
+
     /// Reads the core's types in the layout of this file.
     pub fn reader<'a>(&self, content: &'a [u8]) -> Reader<'a> {
         Reader::of_layout(self.layout, content)
+    }
+
+    /// The reason why the records end before the first turn.
+    fn cut_off(&self) -> Unreadable {
+        self.damage().map_or(Unreadable::Short, |_| Unreadable::Damaged)
     }
 
     fn collect(&mut self, kind: u8) -> Vec<u8> {
@@ -120,9 +139,11 @@ impl Reading {
                     *self = before;
                     let bytes = self.collect(STAGED);
                     let Ok(restored) = Restored::load(&mut self.reader(&bytes)) else {
-                        // The file ends inside the contents.
+                        if split_record(&self.rest).is_some() {
+                            return Err(Damaged);
+                        }
+                        // The contents are cut off, or a piece of them is damaged.
                         self.is_torn = true;
-                        self.rest = Bytes::new();
                         return Ok(None);
                     };
                     staged = Some(Box::new(restored));
@@ -177,7 +198,7 @@ pub fn read_head(file: &Bytes) -> Result<(Head, Reading), Unreadable> {
     }
     let mut records =
         Reading { rest: file.slice(MAGIC.len() + size_of::<u32>()..), layout: LAYOUT, is_torn: false };
-    let Some((HEAD, content)) = records.next_whole() else { return Err(Unreadable::Short) };
+    let Some((HEAD, content)) = records.next_whole() else { return Err(records.cut_off()) };
     let (head, layout) = Head::load(&mut Reader::new(&content)).map_err(|_| Unreadable::Damaged)?;
     if !(1..=LAYOUT).contains(&layout) {
         return Err(Unreadable::Layout { layout, program: head.program });
@@ -192,7 +213,7 @@ impl Group {
         let state = records.collect(STATE);
         let is_over = records.clone().next_whole().is_none();
         let replica = Replica::load(&mut records.reader(&state));
-        let replica = replica.map_err(|_| if is_over { Unreadable::Short } else { Unreadable::Damaged })?;
+        let replica = replica.map_err(|_| if is_over { records.cut_off() } else { Unreadable::Damaged })?;
         Ok(Group { head, replica: Box::new(replica), records })
     }
 }

@@ -120,6 +120,16 @@ impl Replayer {
         self.records.is_torn()
     }
 
+    /// The number of bytes behind a damaged record, at the end of the file.
+    pub fn damage(&self) -> Option<usize> {
+        self.records.damage()
+    }
+
+    /// The number of the next turn.
+    pub fn turn(&self) -> u64 {
+        self.turn
+    }
+
     /// Whether the results of the turn that was read last are recorded. For a turn that panicked.
     pub fn has_outputs(&self) -> bool {
         matches!(self.records.clone().next_record(), Ok(Some(Record::Outputs { .. })))

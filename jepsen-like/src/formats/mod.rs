@@ -119,6 +119,23 @@ mod tests {
     }
 
     #[test]
+    fn discarded_values_cannot_overflow_the_stack() {
+        let line = "{:process 0, :type :invoke, :f :read}";
+        assert_eq!(count(format!("{line}\n{}", "#_ 1 ".repeat(20_000)).as_bytes()), ("jepsen", 1));
+        let error = read_from(format!("{line}\n{}", "#_".repeat(20_000)).as_bytes()).err().unwrap();
+        assert!(error.to_string().contains("nested too deeply"), "{error}");
+    }
+
+    #[test]
+    fn the_mark_of_missing_writes_is_read_beside_the_history() {
+        let mut file = Vec::new();
+        super::jsonl::write_incomplete("3 \"puts\"", &mut file).unwrap();
+        assert_eq!(count(&file), ("etcd", 0));
+        assert_eq!(super::jsonl::incomplete(&file).as_deref(), Some("3 \"puts\""));
+        assert_eq!(super::jsonl::incomplete(b"{\"watch\":{}}"), None);
+    }
+
+    #[test]
     fn every_format_is_detected_in_every_encoding() {
         let etcd = r#"{"client":1,"call":1,"ret":2,"request":{"put":{"key":"a","value":"1"}},"outcome":{"failed":"compacted"}}"#;
         let edn = "{:process 0, :type :invoke, :f :read}";

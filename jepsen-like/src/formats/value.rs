@@ -162,7 +162,9 @@ impl<'t> Parser<'t> {
                 }
                 [b'#', b'_', ..] if self.notation == Notation::Edn => {
                     self.at += 2;
+                    self.descend()?;
                     self.value()?;
+                    self.depth -= 1;
                 }
                 [byte, ..] => return Ok(Some(*byte)),
             }
@@ -183,10 +185,7 @@ impl<'t> Parser<'t> {
 
     pub fn value(&mut self) -> Result<Value, ReadError> {
         let Some(first) = self.peek()? else { return Err(self.wrong("a value is missing at the end")) };
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(self.wrong("values are nested too deeply"));
-        }
+        self.descend()?;
         let value = match first {
             b'"' => Value::Text(self.string()?),
             b'[' => Value::List(self.until(b']')?),
@@ -208,6 +207,11 @@ impl<'t> Parser<'t> {
         };
         self.depth -= 1;
         Ok(value)
+    }
+
+    fn descend(&mut self) -> Result<(), ReadError> {
+        self.depth += 1;
+        if self.depth > DEPTH_MAX { Err(self.wrong("values are nested too deeply")) } else { Ok(()) }
     }
 
     fn until(&mut self, end: u8) -> Result<Vec<Value>, ReadError> {

@@ -1,5 +1,5 @@
 //! `etcdsim replay DIR`: replays the recordings of members.
-use super::exit::{BROKEN, CLEAN, Error, VIOLATION};
+use super::exit::{BROKEN, CLEAN, Error, UNKNOWN, VIOLATION};
 use crate::{
     check::verdict::Verdict,
     recordings::{
@@ -42,8 +42,10 @@ pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     let begun = heads.iter().map(|head| head.wall_ns).min().unwrap_or_default();
     let mut events = Events::new(begun, options.trace, folders.len() == 1);
     let incident = Incident::replay(&folders, options.stop, &mut events)?;
+    let is_beyond = check_stop(options.stop, &folders, &incident)?;
     for replay in &incident.replays {
-        if !matches!(replay.summary.end, Ending::Complete | Ending::Torn) || incident.violation().is_some() {
+        let has_stopped = !matches!(replay.summary.end, Ending::Complete | Ending::Torn);
+        if has_stopped || is_beyond || incident.violation().is_some() {
             print_state(replay);
         }
     }
@@ -57,17 +59,48 @@ pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     events.conclude(&verdict);
     match &verdict {
         Verdict::Fail { checker, text } => println!("FAIL {checker}: {text}"),
+        Verdict::Unknown(text) => println!("UNKNOWN: {text}"),
         _ => println!("CLEAN: this version decides as the recorded one did, and no rule is broken"),
     }
     if options.outputs.is_any() {
         let paths: Vec<String> = options.paths.iter().map(|path| path.display().to_string()).collect();
-        let members: Vec<String> = members.iter().map(ToString::to_string).collect();
+        let members: Vec<String> = members.iter().map(|member| events.name(*member)).collect();
         let title = format!("recording of {}", members.join(", "));
         let mut recording = events.finish(title, format!("etcdsim replay {}", paths.join(" ")));
         recording.conclude(&verdict, Digest::default());
+        if code == UNKNOWN {
+            recording.verdict.checker = "recording".to_owned();
+        }
         print!("{}", options.outputs.make(&recording, |_| None)?);
     }
     Ok(code)
+}
+
+/// Refuses a stop before the first turn. Tells of one behind the last, and returns whether it is.
+fn check_stop(stop: Stop, folders: &[Folder], incident: &Incident<'_>) -> Result<bool, String> {
+    let heads = || folders.iter().flat_map(|folder| &folder.files).map(|(_, head)| head);
+    let summaries = || incident.replays.iter().map(|replay| &replay.summary);
+    let is_beyond = stop != Stop::Never
+        && incident.violation().is_none()
+        && summaries().all(|summary| matches!(summary.end, Ending::Complete | Ending::Torn));
+    let last_start = heads().map(|head| head.started_ns).max();
+    let first_turn = heads().filter(|head| Some(head.started_ns) == last_start).map(|head| head.turn).min();
+    match (stop, heads().map(|head| head.wall_ns).min(), first_turn) {
+        (Stop::Time(at), Some(begin), _) if at < begin => {
+            return Err(format!("--at is before the recording, which begins at {}", format_time(begin)));
+        }
+        (Stop::Turn(turn), _, Some(first)) if is_beyond && turn < first => {
+            return Err(format!(
+                "--at is before the recording, which has the last start's turns from {first} on"
+            ));
+        }
+        _ => {}
+    }
+    if is_beyond {
+        let end = summaries().map(|summary| summary.at).max().unwrap_or_default();
+        println!("--at is not in the recording, which ends at {}; this is its last state", format_time(end));
+    }
+    Ok(is_beyond)
 }
 
 fn print_head(head: &Head) {
@@ -117,9 +150,7 @@ fn print_summary(head: &Head, folder: &Folder, summary: &ReplaySummary) {
         format_time(summary.at),
         summary.states_compared
     );
-    if summary.gaps > 0 {
-        println!("  turns are missing in {} places", summary.gaps);
-    }
+    summary.gaps.iter().for_each(|gap| println!("  {gap}"));
     let short = folder.short.len() as u64 + summary.short;
     if short > 0 {
         println!("  {short} files end before their first turn");
@@ -156,5 +187,10 @@ fn verdict(incident: &Incident<'_>) -> (Verdict, u8) {
             }
         }
     }
-    (Verdict::Clean, CLEAN)
+    match incident.replays.iter().flat_map(|replay| &replay.summary.gaps).next() {
+        Some(gap) => {
+            (Verdict::Unknown(format!("the turns that can be read break no rule, but {gap}")), UNKNOWN)
+        }
+        None => (Verdict::Clean, CLEAN),
+    }
 }

@@ -3,10 +3,13 @@ use super::{show, time};
 use crate::{
     check::verdict::Verdict,
     run::recording::{
-        Call, CallResult, Evidence, FORMAT, Line, RaftStatus, Recording, recorder::asked_text, requests,
+        Call, CallResult, Evidence, FORMAT, Line, Origin, RaftStatus, Recording,
+        derive::{Role, role_of},
+        recorder::asked_text,
+        requests,
     },
 };
-use detcd_core::{Effect, Input, MemberId, Ticket, raft::RoleKind};
+use detcd_core::{Effect, Input, Member, MemberId, Ticket, raft::RoleKind};
 use detcd_driver::recorder::{ReplayedTurn, Replayer, Turn};
 use detcd_jepsen_like::history::{Operation, Outcome};
 use detcd_proto::{Message as _, raftpb::Message};
@@ -16,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The number of last events that are kept. A page with more is slow.
 const EVENTS: usize = 20_000;
 
-/// Gives each member a slot of the page, in the order of their appearance.
+/// Gives each member a slot of the page, in the order of their names. Those that join later follow.
 #[derive(Clone, Debug, Default)]
 struct Slots(Vec<MemberId>);
 
@@ -54,6 +57,9 @@ pub struct Events {
     /// The log segment of the last write of each member.
     segments: BTreeMap<Slot, usize>,
     lives: u64,
+    names: BTreeMap<MemberId, String>,
+    /// The roles that the dropped events have left.
+    first_roles: BTreeMap<Slot, Role>,
 }
 
 impl Events {
@@ -68,7 +74,9 @@ impl Events {
             println!("{}", detcd_runtime_sim::transcript::line(at, &event));
         }
         if self.events.len() == EVENTS {
-            self.events.pop_front();
+            if let Some(Recorded { event: Event::Note { member, line }, .. }) = self.events.pop_front() {
+                self.first_roles.extend(role_of(&line).map(|role| (member, role)));
+            }
             self.dropped += 1;
         }
         self.events.push_back(Recorded { at, event });
@@ -168,6 +176,20 @@ impl Events {
         }
     }
 
+    /// The name of a member, or its ID if the recording has none.
+    pub fn name(&self, member: MemberId) -> String {
+        self.names.get(&member).cloned().unwrap_or_else(|| member.to_string())
+    }
+
+    /// Members of a new cluster have no names in the log until they have published them.
+    fn learn_names<'a>(&mut self, members: impl IntoIterator<Item = &'a Member>) {
+        for member in members {
+            if !member.name.is_empty() && self.names.get(&member.id) != Some(&member.name) {
+                self.names.insert(member.id, member.name.clone());
+            }
+        }
+    }
+
     /// Adds the verdict as the last event, at which a page opens.
     pub fn conclude(&mut self, verdict: &Verdict) {
         if let Verdict::Fail { checker, text } = verdict {
@@ -178,6 +200,10 @@ impl Events {
 
     /// Returns what was kept, in the form of a simulated run. `replay` is the command that repeats it.
     pub fn finish(self, title: String, replay: String) -> Recording {
+        let names: Vec<String> = self.slots.0.iter().map(|member| self.name(*member)).collect();
+        let roles = (0..names.len())
+            .map(|slot| self.first_roles.get(&slot).copied().unwrap_or(Role::Unknown))
+            .collect();
         let Events { slots, origin, events, dropped, mut calls, raft_statuses, .. } = self;
         let first = events.front().map_or(0, |first| first.at);
         let end = events.back().map_or(first, |last| last.at);
@@ -196,8 +222,8 @@ impl Events {
             Line { label: "left out".into(), text: format!("{dropped} events before") },
         ];
         configuration.extend(slots.0.iter().enumerate().map(|(slot, member)| Line {
-            label: format!("m{}", slot + 1),
-            text: format!("member {member}"),
+            label: names[slot].clone(),
+            text: format!("member {member}, m{} in exports", slot + 1),
         }));
         Recording {
             format: FORMAT,
@@ -205,6 +231,7 @@ impl Events {
             replay,
             configuration,
             members: slots.0.len(),
+            origin: Some(Origin { wall_us: (origin + first) / 1_000, names, roles }),
             simulated_ns: since(end) + 1,
             events: events.into_iter().map(|kept| Recorded { at: since(kept.at), ..kept }).collect(),
             calls: calls.into(),
@@ -219,10 +246,19 @@ impl Events {
     /// Called when the member starts, and after a gap in its recording.
     pub(super) fn on_start(&mut self, replayer: &Replayer) {
         let (head, status) = (replayer.head(), replayer.replica().status());
-        let (at, member) = (head.wall_ns, self.slots.of(head.member));
-        for peer in replayer.replica().update().view.members.iter() {
-            self.slots.of(peer.id);
+        let (config, update) = (replayer.replica().config(), replayer.replica().update());
+        let view = &update.view;
+        let members = || config.bootstrap.iter().chain([&config.me]).chain(view.members.iter());
+        self.learn_names(members());
+        // The first members of a cluster may be gone.
+        let is_founded = view.members.iter().next().is_some();
+        let current = members().skip(if is_founded { config.bootstrap.len() } else { 0 });
+        let mut ids: Vec<MemberId> = current.map(|member| member.id).collect();
+        ids.sort_by_key(|id| (self.name(*id).len(), self.name(*id)));
+        for id in ids {
+            self.slots.of(id);
         }
+        let (at, member) = (head.wall_ns, self.slots.of(head.member));
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (ended, waiting): (BTreeMap<_, _>, BTreeMap<_, _>) =
             waiting.partition(|((of, _), _)| *of == member);
@@ -307,7 +343,8 @@ impl Events {
                         self.note(at, member, format!("Info {text}"));
                     }
                 }
-                Effect::Tokens(_) | Effect::Publish(_) | Effect::Peers { .. } => {}
+                Effect::Publish(update) => self.learn_names(update.view.members.iter()),
+                Effect::Tokens(_) | Effect::Peers { .. } => {}
             }
         }
         self.note_status(at, member, replayer);

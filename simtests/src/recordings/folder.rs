@@ -16,6 +16,8 @@ pub struct Folder {
     pub files: Vec<(PathBuf, Head)>,
     /// Files without a turn, as a power failure can leave them.
     pub short: Vec<PathBuf>,
+    /// Files whose head is damaged.
+    pub damaged: Vec<PathBuf>,
     /// Files of an earlier member, or of a version with another layout.
     pub others: Vec<PathBuf>,
 }
@@ -34,7 +36,7 @@ impl Folder {
             paths.retain(|path| path.is_file() && is_recording(path));
         }
         let (mut files, mut short) = (Vec::<(PathBuf, Head)>::new(), Vec::new());
-        let (mut others, mut refused) = (Vec::new(), None);
+        let (mut others, mut damaged, mut refused) = (Vec::new(), Vec::new(), None);
         for path in paths {
             let mut bytes = Vec::new();
             let read = File::open(&path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut bytes));
@@ -45,6 +47,10 @@ impl Folder {
                 Err(why @ Unreadable::Layout { .. }) => {
                     refused = Some(error_at(&path, why));
                     others.push(path);
+                }
+                Err(why @ Unreadable::Damaged) => {
+                    refused = Some(error_at(&path, why));
+                    damaged.push(path);
                 }
                 Err(why) => return Err(error_at(&path, why)),
             }
@@ -58,16 +64,12 @@ impl Folder {
         let (files, earlier): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|(_, head)| head.member == member);
         others.extend(earlier.into_iter().map(|(path, _)| path));
-        Ok(Folder { files, short, others })
+        Ok(Folder { files, short, damaged, others })
     }
 
-    /// Reads a whole file. `None` if it ends before its first turn.
-    pub fn group(path: &Path) -> Result<Option<Group>, String> {
+    /// Reads a whole file. The outer error is one of the file system.
+    pub fn group(path: &Path) -> Result<Result<Group, Unreadable>, String> {
         let bytes = fs::read(path).map_err(|error| error_at(path, error))?;
-        match Group::read(&Bytes::from(bytes)) {
-            Ok(group) => Ok(Some(group)),
-            Err(Unreadable::Short) => Ok(None),
-            Err(why) => Err(error_at(path, why)),
-        }
+        Ok(Group::read(&Bytes::from(bytes)))
     }
 }

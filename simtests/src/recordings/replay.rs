@@ -1,11 +1,11 @@
 //! Replays the files of one member in their order, up to a moment, the first difference or the end.
-use super::{events::Events, folder::Folder, rules::Rules};
+use super::{events::Events, folder::Folder, rules::Rules, time};
 use detcd_core::Moment;
-use detcd_driver::recorder::{Difference, Head, ReplayedTurn, Replayer, Turn};
+use detcd_driver::recorder::{Difference, Head, ReplayedTurn, Replayer, Turn, Unreadable};
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 /// Where a replay stops.
@@ -56,8 +56,8 @@ pub enum Ending {
 pub struct ReplaySummary {
     pub turns: u64,
     pub lives: u64,
-    /// The number of places where turns are missing between two files.
-    pub gaps: u64,
+    /// The places where a file is damaged or turns are missing, in words.
+    pub gaps: Vec<String>,
     /// The number of files that end before their first turn.
     pub short: u64,
     pub states_compared: u64,
@@ -74,6 +74,8 @@ fn wall(head: &Head, now: Moment) -> u64 {
 /// The replay of one member's recording, between two turns.
 pub struct Replay<'a> {
     files: std::slice::Iter<'a, (PathBuf, Head)>,
+    /// The file that is being replayed.
+    path: Option<&'a Path>,
     stop: Stop,
     /// The start of the member whose turns [`Stop::Turn`] counts.
     last_start: Option<u64>,
@@ -92,12 +94,20 @@ impl<'a> Replay<'a> {
     pub fn new(folder: &'a Folder, stop: Stop) -> Replay<'a> {
         Replay {
             files: folder.files.iter(),
+            path: None,
             stop,
             last_start: folder.files.last().map(|(_, head)| head.started_ns),
             replayer: None,
             turn: None,
             last: None,
-            summary: ReplaySummary::default(),
+            summary: ReplaySummary {
+                gaps: folder
+                    .damaged
+                    .iter()
+                    .map(|path| format!("{}: its head is damaged", path.display()))
+                    .collect(),
+                ..ReplaySummary::default()
+            },
             compared_before: 0,
             is_over: false,
         }
@@ -129,6 +139,16 @@ impl<'a> Replay<'a> {
 
     fn next_file(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
         let is_torn = self.replayer.as_ref().is_some_and(Replayer::is_torn);
+        let damaged = self.path.take().zip(self.replayer.as_ref());
+        let damaged =
+            damaged.and_then(|(path, replayer)| Some((path.display(), replayer.turn(), replayer.damage()?)));
+        let is_torn = is_torn && damaged.is_none();
+        if let Some((path, turn, bytes)) = damaged {
+            let at = time::format(self.summary.at);
+            self.summary.gaps.push(format!(
+                "{path}: a record before turn {turn} is damaged, after {at}; {bytes} bytes are unreadable"
+            ));
+        }
         let Some((path, head)) = self.files.next() else {
             self.end(if is_torn { Ending::Torn } else { Ending::Complete });
             return Ok(());
@@ -137,10 +157,18 @@ impl<'a> Replay<'a> {
             self.end(Ending::Stopped);
             return Ok(());
         }
-        let Some(group) = Folder::group(path)? else {
-            self.summary.short += 1;
-            return Ok(());
+        let group = match Folder::group(path)? {
+            Ok(group) => group,
+            Err(Unreadable::Short) => {
+                self.summary.short += 1;
+                return Ok(());
+            }
+            Err(why) => {
+                self.summary.gaps.push(format!("{}: {why}", path.display()));
+                return Ok(());
+            }
         };
+        self.path = Some(path);
         let turn = group.head.turn;
         if let Some(replayer) = self.replayer.as_mut().filter(|replayer| replayer.is_followed_by(&group.head))
         {
@@ -151,7 +179,13 @@ impl<'a> Replay<'a> {
         }
         let is_same_life =
             self.replayer.as_ref().is_some_and(|replayer| replayer.head().started_ns == head.started_ns);
-        self.summary.gaps += u64::from(is_same_life);
+        // The oldest files may be gone.
+        let due =
+            self.replayer.as_ref().map_or(turn, |replayer| if is_same_life { replayer.turn() } else { 0 });
+        if due < turn {
+            let until = time::format(head.wall_ns);
+            self.summary.gaps.push(format!("turns {due} to {} are missing, up to {until}", turn - 1));
+        }
         self.summary.lives += u64::from(!is_same_life);
         self.compared_before = self.summary.states_compared;
         let replayer = self.replayer.insert(Replayer::new(group));

@@ -69,12 +69,20 @@ fn a_member_of_a_run_is_replayed_from_its_directory() {
     assert!(one.status.success() && said.contains("CLEAN"), "{said}{}", text(&one.stderr));
     assert!(said.contains("1 files end before their first turn"), "{said}");
     let page = std::fs::read_to_string(&page).unwrap();
-    assert!(page.contains("recording of") && page.contains("as recorded"));
+    assert!(page.contains("recording of m1") && page.contains("as recorded"));
+    assert!(page.contains(r#""names":["m1""#) && !page.contains(r#""is":"down""#));
 
     let stopped = etcdsim(&["replay", &members[0], "--at", "40"]);
     let said = text(&stopped.stdout);
     for part in ["; stopped", "  role      ", "  keyspace  revision"] {
         assert!(said.contains(part), "{part}: {said}");
+    }
+
+    let early = etcdsim(&["replay", &members[0], "--at", "1971-01-01T00:00:00Z"]);
+    assert!(text(&early.stderr).contains("--at is before the recording"), "{}", text(&early.stdout));
+    for late in ["2200-01-01T00:00:00Z", "999999999"] {
+        let said = text(&etcdsim(&["replay", &members[0], "--at", late]).stdout);
+        assert!(said.contains("--at is not in the recording") && said.contains("  role  "), "{said}");
     }
 
     let mut args = vec!["replay"];
@@ -83,6 +91,32 @@ fn a_member_of_a_run_is_replayed_from_its_directory() {
     let said = text(&all.stdout);
     assert!(all.status.success() && said.contains("CLEAN"), "{said}{}", text(&all.stderr));
     assert!(members.len() == 1 || said.contains("term 1 "), "{said}");
+}
+
+#[test]
+fn a_flipped_bit_is_named_and_never_clean() {
+    let folder = Folder::new("damaged-recordings");
+    let options =
+        Options { engine: Engine::Replica, profile: Profile::Quick, record: true, ..Options::default() };
+    let lives = run::run(3, options).recording.expect("it was asked for").lives;
+    let MemberFile { name, content, .. } = lives.iter().max_by_key(|file| file.content.len()).unwrap();
+    let replay = |content: &[u8]| {
+        std::fs::write(folder.file(name), content).unwrap();
+        let output = etcdsim(&["replay", &folder.file("")]);
+        (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+    };
+    // The length of the head, the head, the state, and turns.
+    for at in [13, 30, 200].into_iter().chain((1..8).map(|part| content.len() * part / 8)) {
+        let mut damaged = content.clone();
+        damaged[at] ^= 0x10;
+        let (code, said) = replay(&damaged);
+        assert!(
+            code == Some(2) && said.contains("is damaged") && said.contains(name.as_str()),
+            "byte {at}: {said}"
+        );
+    }
+    let (code, said) = replay(&content[..content.len() - 3]);
+    assert!(code == Some(0) && said.contains("it ends inside a record"), "{said}");
 }
 
 #[test]

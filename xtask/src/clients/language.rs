@@ -52,12 +52,21 @@ impl Language {
         needs.iter().find(|(_, command)| !answers(command)).map(|(tool, _)| *tool)
     }
 
-    /// Builds the program `file` with the packages of the clients in `source`, and writes only below `output`.
+    /// Builds the program `file`, a folder for Go, with the packages of the clients in `source`, and writes only below `output`.
     pub fn build(self, file: &Path, source: &Path, output: &Path) -> Result<Command, Failure> {
         let log = output.join("build.log");
         let binary = |folder: &Path| folder.join(file.file_stem().unwrap_or_default());
         match self {
-            Language::Go => go_program(source, file, binary(output), &log),
+            Language::Go => {
+                // A folder outside the module is no package, but its files can be named.
+                let files = std::fs::read_dir(file)?.map(|entry| Ok(entry?.path()));
+                go_program(
+                    source,
+                    &files.collect::<Result<Vec<_>, Failure>>()?,
+                    output.join("patterns"),
+                    &log,
+                )
+            }
             Language::Python => Ok(python_program(file, &python_packages(source, output, &log)?)),
             Language::Rust => {
                 // Cargo.toml lists the file as another binary.
@@ -93,20 +102,20 @@ fn go(source: &Path, output: &Path, log: &Path) -> Result<Vec<Program>, Failure>
     // Each version of the client needs its own Go module.
     let programs = [("go", "."), ("go-3.5.0", "v3.5.0"), ("go-3.4", "v3.4")];
     let build = |(client, folder)| {
-        let command = go_program(&source.join(folder), Path::new("."), output.join(client), log)?;
+        let command = go_program(&source.join(folder), &[".".into()], output.join(client), log)?;
         Ok(Program { client, command })
     };
     programs.into_iter().map(build).collect()
 }
 
-/// Builds `package`, a folder or a file, with the modules of the folder `module`.
-fn go_program(module: &Path, package: &Path, binary: PathBuf, log: &Path) -> Result<Command, Failure> {
+/// Builds `package`, a folder or files, with the modules of the folder `module`.
+fn go_program(module: &Path, package: &[PathBuf], binary: PathBuf, log: &Path) -> Result<Command, Failure> {
     // CI builds them beside its other steps.
     let mut build = Command::new("nice");
     build.args(["-n", "19", "go"]);
     // Most of the time is compilation, which is faster without optimisation.
     build.current_dir(module).args(["build", "-mod=readonly", "-gcflags=all=-N -l", "-o"]);
-    build.arg(&binary).arg(package);
+    build.arg(&binary).args(package);
     process::step(&mut build, log, PREPARE_MAX)?;
     Ok(Command::new(binary))
 }

@@ -9,32 +9,39 @@ use super::tree::Tree;
 use crate::cargo::{cargo_command, target_dir};
 use crate::{Failure, pgo};
 
-pub const MUSL: &str = "x86_64-unknown-linux-musl";
+const NAMES: [&str; 4] = ["etcd", "etcdctl", "etcdutl", "jepsen-like"];
 
-const NAMES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
-
-/// The programs, by [`NAMES`].
-pub struct Binaries([Program; 3]);
+/// The programs, by [`NAMES`]. The last may be missing.
+pub struct Binaries(Vec<Program>);
 
 impl Binaries {
     #[cfg(test)]
-    pub fn of(programs: [Program; 3]) -> Binaries {
-        Binaries(programs)
+    pub fn of(programs: impl Into<Vec<Program>>) -> Binaries {
+        Binaries(programs.into())
     }
 
     pub fn read(folder: &Path, splitter: &Splitter) -> Result<Binaries, Failure> {
-        let [etcd, etcdctl, etcdutl] = NAMES.map(|name| splitter.split(&folder.join(name)));
-        Ok(Binaries([etcd?, etcdctl?, etcdutl?]))
+        let names = if folder.join(NAMES[3]).exists() { &NAMES[..] } else { &NAMES[..3] };
+        names.iter().map(|name| splitter.split(&folder.join(name))).collect::<Result<_, _>>().map(Binaries)
     }
 
-    pub fn with_server(self, etcd: Program) -> Binaries {
-        let Binaries([_, etcdctl, etcdutl]) = self;
-        Binaries([etcd, etcdctl, etcdutl])
+    pub fn with_server(mut self, etcd: Program) -> Binaries {
+        self.0[0] = etcd;
+        self
+    }
+
+    pub fn has_test_tool(&self) -> bool {
+        self.0.len() == NAMES.len()
+    }
+
+    /// The code of each program, by its name.
+    pub fn all(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+        NAMES.into_iter().zip(&self.0).map(|(name, program)| (name, &program.code[..]))
     }
 
     pub fn put(&self, tree: &mut Tree, folder: &str) {
-        for (name, program) in NAMES.iter().zip(&self.0) {
-            tree.file(&format!("{folder}/{name}"), 0o755, program.code.clone());
+        for (name, code) in self.all() {
+            tree.file(&format!("{folder}/{name}"), 0o755, code);
         }
     }
 
@@ -54,9 +61,16 @@ impl Binaries {
 /// Returns the folder of the programs.
 pub fn build(root: &Path, target: &str) -> Result<PathBuf, Failure> {
     check_tools(target)?;
-    let mut cargo = cargo_build(root, target, &[]);
-    if !cargo.args(["--package", "detcd", "--bins", "--target", target]).status()?.success() {
-        return Err(Failure::new(format!("the programs do not build for {target}")));
+    // One build for both would give the server the features of the tool's libraries.
+    for package in [&["--package", "detcd"][..], &["--package", "detcd-jepsen-like", "--features", "cli"]] {
+        if !cargo_build(root, target, &[])
+            .args(package)
+            .args(["--bins", "--target", target])
+            .status()?
+            .success()
+        {
+            return Err(Failure::new(format!("the programs do not build for {target}")));
+        }
     }
     Ok(target_dir(root).join(target).join("release"))
 }
@@ -95,6 +109,17 @@ fn cargo_build(root: &Path, target: &str, more_flags: &[String]) -> Command {
     cargo.envs(git(root, &["rev-parse", "--short=9", "HEAD"]).map(|commit| ("DETCD_GIT_SHA", commit)));
     cargo.args(["build", "--locked", "--release"]);
     cargo
+}
+
+/// musl for this processor, or glibc where its tools are missing.
+pub fn default_target() -> String {
+    let [musl, gnu] =
+        ["musl", "gnu"].map(|library| format!("{}-unknown-linux-{library}", std::env::consts::ARCH));
+    if check_tools(&musl).is_ok() {
+        return musl;
+    }
+    println!("the tools for {musl} are missing; the target is {gnu}");
+    gnu
 }
 
 /// Fails early, and names the missing package.

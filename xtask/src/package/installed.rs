@@ -23,7 +23,10 @@ pub fn debian(root: &Path) -> Result<(), Failure> {
     let Release { version, arch, .. } = Release::current(root, &target)?;
     let out = PathBuf::from("target/package");
     let package = out.join(format!("detcd_{version}_{arch}.deb"));
-    run(root, &Options { target, out, binaries: None, pgo: false, no_pgo: true, profile: None })?;
+    run(
+        root,
+        &Options { target: Some(target), out, binaries: None, pgo: false, no_pgo: true, profile: None },
+    )?;
     script(root, "debian-package.sh", [&package], None)
 }
 

@@ -1,5 +1,5 @@
-//! `cargo xtask package`: release archive, container image, Debian package and Helm chart, without root or a daemon. The
-//! same commit and profile give the same bytes.
+//! `cargo xtask package`: release archive, container image, Debian package, Helm chart, wheel and npm package, without
+//! root or a daemon. The same commit and profile give the same bytes.
 
 mod archive;
 mod binaries;
@@ -7,11 +7,13 @@ mod chart;
 mod debian;
 mod image;
 pub mod installed;
+mod npm;
 mod release;
 mod symbols;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod wheel;
 
 use std::path::{Path, PathBuf};
 
@@ -20,23 +22,25 @@ use sha2::{Digest, Sha256};
 
 use crate::cargo::target_dir;
 use crate::{Failure, pgo};
-use binaries::{Binaries, MUSL};
+use binaries::Binaries;
 use release::Release;
 use symbols::Splitter;
 
 pub const HELP: &str = "\
-Builds etcd, etcdctl and etcdutl, linked statically, and writes:
+Builds etcd, etcdctl, etcdutl and jepsen-like, linked statically, and writes:
 
   detcd-vVERSION-linux-ARCH.tar.gz   the programs and their documents, laid out as etcd's releases
   detcd-vVERSION-image-ARCH.tar      an OCI image, for `docker load`, `podman load` and `skopeo copy oci-archive:…`
   detcd_VERSION_ARCH.deb             a Debian package with a systemd service; replaces etcd-server and etcd-client
   detcd-vVERSION-chart.tgz           a Helm chart
+  detcd-VERSION-py3-none-TAG.whl     a wheel with the programs and a plugin for pytest, for `pip install`
+  detcd-VERSION-npm-ARCH.tgz         the programs, for `npm install`
   detcd-vVERSION-linux-ARCH-debug.tar.gz, detcd-dbgsym_VERSION_ARCH.deb
                                      the symbols of the programs, for debuggers, backtraces and profiles
   detcd-vVERSION-ARCH.profdata       the profile that etcd was built with
   SHA256SUMS                         for `sha256sum --check`
 
-The default target needs its standard library (`rustup target add x86_64-unknown-linux-musl`) and a C compiler (Debian: \
+The target musl needs its standard library (`rustup target add x86_64-unknown-linux-musl`) and a C compiler (Debian: \
 musl-tools). x86_64-unknown-linux-gnu needs neither; its static programs look up names in /etc/hosts and DNS only.
 
 etcd is built as by `cargo xtask pgo etcd`, if llvm-tools are installed and this machine runs programs of the target. The \
@@ -46,9 +50,9 @@ SOURCE_DATE_EPOCH replaces the commit's time, which all files get.";
 
 #[derive(Args)]
 pub struct Options {
-    /// The platform of the programs
-    #[arg(long, value_name = "TRIPLE", default_value = MUSL)]
-    target: String,
+    /// The platform of the programs [default: this processor with musl, or else with glibc]
+    #[arg(long, value_name = "TRIPLE")]
+    target: Option<String>,
     /// Where the files go
     #[arg(long, value_name = "DIR", default_value = "target/package")]
     out: PathBuf,
@@ -87,11 +91,12 @@ struct Artifact {
 }
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
-    let release = Release::current(root, &options.target)?;
-    let splitter = Splitter::new(&options.target, &target_dir(root).join("symbols"))?;
+    let target = options.target.clone().unwrap_or_else(binaries::default_target);
+    let release = Release::current(root, &target)?;
+    let splitter = Splitter::new(&target, &target_dir(root).join("symbols"))?;
     let (programs, profile) = match &options.binaries {
         Some(folder) => (Binaries::read(folder, &splitter)?, None),
-        None => build(root, options, &splitter)?,
+        None => build(root, options, &target, &splitter)?,
     };
     let artifacts = artifacts(root, &release, &programs, profile)?;
     let out = root.join(&options.out);
@@ -107,9 +112,10 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 fn build(
     root: &Path,
     options: &Options,
+    target: &str,
     splitter: &Splitter,
 ) -> Result<(Binaries, Option<Vec<u8>>), Failure> {
-    let (target, profile) = (&options.target, options.profile.as_deref());
+    let profile = options.profile.as_deref();
     let has_profile = options.has_profile(pgo::merger(root, target).err()).map_err(Failure::new)?;
     let programs = Binaries::read(&binaries::build(root, target)?, splitter)?;
     if !has_profile {
@@ -131,6 +137,11 @@ fn artifacts(
         debian::package(root, release, binaries)?,
         chart::chart(root, release)?,
     ];
+    if binaries.has_test_tool() {
+        artifacts.extend([wheel::wheel(root, release, binaries)?, npm::package(root, release, binaries)?]);
+    } else {
+        println!("jepsen-like is not among the programs, so there is no wheel and no npm package");
+    }
     if binaries.symbols().next().is_some() {
         artifacts.extend([archive::symbols(release, binaries)?, debian::symbols(root, release, binaries)?]);
     }

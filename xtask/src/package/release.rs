@@ -39,6 +39,14 @@ impl Release {
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
     }
 
+    /// The time as zip files have it. Theirs begins in 1980.
+    pub fn zip_time(&self) -> zip::DateTime {
+        let ((year, month, day), [hour, minute, second]) =
+            (date(self.time), clock(self.time).map(|part| part as u8));
+        zip::DateTime::from_date_and_time(year as u16, month as u8, day as u8, hour, minute, second)
+            .unwrap_or_default()
+    }
+
     /// As in mails: Sat, 31 Jan 2026 23:59:59 +0000.
     pub fn rfc2822(&self) -> String {
         const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];

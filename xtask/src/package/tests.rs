@@ -30,8 +30,12 @@ fn packages() -> BTreeMap<String, Vec<u8>> {
         let symbols = Symbols { build_id: build_id.to_owned(), file: format!("{code}'s").into_bytes() };
         Program { code: code.as_bytes().to_vec(), symbols: Some(symbols) }
     };
-    let programs =
-        Binaries::of([program("server", "0a1b2c"), program("client", "3d"), program("tool", "4e5f")]);
+    let programs = Binaries::of([
+        program("server", "0a1b2c"),
+        program("client", "3d"),
+        program("tool", "4e5f"),
+        program("tester", "6a"),
+    ]);
     let artifacts = artifacts(&root(), &release("amd64"), &programs, Some(b"counts".to_vec())).unwrap();
     artifacts.into_iter().map(|artifact| (artifact.name, artifact.bytes)).collect()
 }
@@ -154,7 +158,7 @@ fn symbols_have_packages_of_their_own() {
     let [data, control] = debian("detcd-dbgsym_1.2.3_amd64.deb");
     assert_eq!(data["./usr/lib/debug/.build-id/0a/1b2c.debug"], (0o644, b"server's".to_vec()));
     let fields = text(&control, "./control");
-    assert!(fields.contains("\nDepends: detcd (= 1.2.3)\nBuild-Ids: 0a1b2c 3d 4e5f\n"), "{fields}");
+    assert!(fields.contains("\nDepends: detcd (= 1.2.3)\nBuild-Ids: 0a1b2c 3d 4e5f 6a\n"), "{fields}");
     let files = untar(&gunzip(&PACKAGES["detcd-v1.2.3-linux-amd64-debug.tar.gz"]));
     assert_eq!(files["detcd-v1.2.3-linux-amd64/etcdctl.debug"], (0o644, b"client's".to_vec()));
 }
@@ -169,6 +173,41 @@ fn the_chart_brings_dashboard_and_alerts() {
     let chart = String::from_utf8(files["etcd/Chart.yaml"].1.clone()).unwrap();
     let version = env!("CARGO_PKG_VERSION");
     assert!(chart.contains(&format!("\nversion: {version}\nappVersion: v{version}\n")), "{chart}");
+}
+
+#[test]
+fn the_wheel_lists_its_files_and_installs_the_programs() {
+    let wheel = &PACKAGES["detcd-1.2.3-py3-none-manylinux_2_17_x86_64.musllinux_1_1_x86_64.whl"];
+    let mut zip = zip::ZipArchive::new(std::io::Cursor::new(wheel)).unwrap();
+    let count = zip.len();
+    let mut file = |name: &str| {
+        let mut file = zip.by_name(name).unwrap();
+        (file.unix_mode().unwrap(), std::io::read_to_string(&mut file).unwrap())
+    };
+    assert_eq!(file("detcd-1.2.3.data/scripts/jepsen-like"), (0o100_755, "tester".to_owned()));
+    let record = file("detcd-1.2.3.dist-info/RECORD").1;
+    assert_eq!(record.lines().count(), count);
+    // As Python's hashlib and base64 give it.
+    assert!(record.contains("/etcd,sha256=s-rNM0M7MbUlI1EDLJs-ei56p3ONXezfDdbGJoCFPAY,6\n"), "{record}");
+    for module in std::fs::read_dir(root().join("packaging/python/detcd")).unwrap().flatten() {
+        let name = module.file_name().into_string().unwrap();
+        assert!(module.path().is_dir() || record.contains(&format!("detcd/{name},")), "{name}");
+    }
+}
+
+#[test]
+#[cfg(target_env = "gnu")]
+fn a_dynamic_program_names_its_glibc() {
+    let minor = super::wheel::needed_glibc(&std::fs::read("/proc/self/exe").unwrap());
+    assert!(minor.is_some_and(|minor| (17..100).contains(&minor)), "{minor:?}");
+}
+
+#[test]
+fn the_npm_package_names_its_programs() {
+    let files = untar(&gunzip(&PACKAGES["detcd-1.2.3-npm-amd64.tgz"]));
+    let manifest: Value = serde_json::from_str(&text(&files, "package/package.json")).unwrap();
+    let program = format!("package/{}", manifest["bin"]["jepsen-like"].as_str().unwrap());
+    assert_eq!((&files[&program], &manifest["cpu"][0]), (&(0o755, b"tester".to_vec()), &"x64".into()));
 }
 
 #[test]

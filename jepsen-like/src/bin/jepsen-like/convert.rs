@@ -64,7 +64,7 @@ pub fn run(args: &ConvertArgs) -> Result<ExitCode, String> {
 }
 
 fn convert(path: &Path, to: Format) -> Result<Written, Box<dyn Error>> {
-    let Loaded { recorded, log, .. } = histories::read(path)?;
+    let Loaded { recorded, log, incomplete, .. } = histories::read(path)?;
     let form = match to {
         Format::Edn => Form::Edn,
         Format::Json => Form::Json,
@@ -74,12 +74,18 @@ fn convert(path: &Path, to: Format) -> Result<Written, Box<dyn Error>> {
                 return Err("operations of etcd have revisions, and there are none in this history".into());
             };
             let mut text = Vec::new();
+            if let Some(why) = &incomplete {
+                jsonl::write_incomplete(why, &mut text)?;
+            }
             jsonl::write(&history, &mut text)?;
             let text = String::from_utf8(text)?;
             let left_out = log.map(|log| format!("the members' logs, {} requests", log.len()));
             return Ok(Written { text, left_out: left_out.into_iter().collect() });
         }
     };
+    if let Some(why) = incomplete {
+        return Err(format!("only jsonl can say that writes may be missing, and they may: {why}").into());
+    }
     let (recording, reads) = match recorded {
         Recorded::Jepsen(recording) => (recording, 0),
         Recorded::Etcd(history) => {

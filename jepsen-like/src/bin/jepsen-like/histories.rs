@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeSet,
     fs::File,
-    io::BufReader,
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
 };
 
 use detcd_jepsen_like::{
     formats::{
-        self, ReadError, Recorded,
+        self, ReadError, Recorded, jsonl,
         robustness::{self, LeftOut, Report},
     },
     history::{History, Request},
@@ -117,8 +117,10 @@ pub fn read(path: &Path) -> Result<Loaded, String> {
         return report(path);
     }
     let file = File::open(path).map_err(|error| error.to_string())?;
-    let recorded = formats::read_from(BufReader::new(file)).map_err(|error| error.to_string())?;
-    Ok(Loaded { recorded, log: None, remark: None, incomplete: None })
+    let mut file = BufReader::new(file);
+    let incomplete = jsonl::incomplete(file.fill_buf().map_err(|error| error.to_string())?);
+    let recorded = formats::read_from(file).map_err(|error| error.to_string())?;
+    Ok(Loaded { recorded, log: None, remark: None, incomplete })
 }
 
 fn report(folder: &Path) -> Result<Loaded, String> {

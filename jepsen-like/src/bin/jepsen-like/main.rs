@@ -9,6 +9,7 @@ mod exit_code;
 mod histories;
 mod interrupt;
 mod leases;
+mod processes;
 mod rng;
 mod run;
 mod serve;

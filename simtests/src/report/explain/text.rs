@@ -112,6 +112,7 @@ impl Explanation<'_> {
             let role = match span.is {
                 Role::Leader => "leads",
                 Role::Follower => "follows",
+                Role::Unknown => return format!("{name} is not recorded"),
                 Role::Candidate | Role::PreCandidate => "campaigns",
                 Role::Booting => return format!("{name} boots"),
                 Role::Down => return format!("{name} is down"),

@@ -80,6 +80,7 @@ fn members(recording: &Recording, trace: &mut Trace) {
         }
         for span in track.roles {
             let name = match span.is {
+                Role::Unknown => "unknown",
                 Role::Down => "down",
                 Role::Booting => "booting",
                 Role::Follower => "follower",

@@ -62,7 +62,7 @@ class Diagram {
       lanes.push({ name, kind, index, y, height: HEIGHTS[kind] });
       y += HEIGHTS[kind];
     };
-    for (let member = 0; member < this.recording.members; member++) add(`m${member + 1}`, "member", member);
+    for (let member = 0; member < this.recording.members; member++) add(memberName(member), "member", member);
     y += 6;
     for (const client of [...this.callsOf.keys()].sort((a, b) => a - b)) add(client >= READER ? "checker" : `c${client}`, "client", client);
     y += 6;
@@ -185,12 +185,14 @@ class Diagram {
     for (const times of [1, 2, 5, 10]) if (span / (step * times) <= 8) { step *= times; break; }
     const digits = Math.max(0, Math.ceil(9 - Math.log10(step) - 1e-9));
     this.font(11);
-    for (let at = Math.ceil(this.view.from / step) * step; at <= this.view.upto; at += step) {
+    // The ticks of real members stand at round times of day.
+    const offset = this.recording.origin ? (this.recording.origin.wall_us % 86400e6) * 1e3 % step : 0;
+    for (let at = Math.ceil((this.view.from + offset) / step) * step - offset; at <= this.view.upto; at += step) {
       const x = this.x(at);
       pen.fillStyle = colours.grid;
       pen.fillRect(x, 18, 1, this.height);
       pen.textAlign = "center";
-      if (x > GUTTER + 20 && x < this.width - 30) this.text(`${seconds(at, digits)} s`, x, 10, colours.dim);
+      if (x > GUTTER + 20 && x < this.width - 30) this.text(moment(at, digits), x, 10, colours.dim);
     }
     pen.textAlign = "left";
   }
@@ -202,8 +204,9 @@ class Diagram {
     for (const lane of this.laneList) {
       const middle = lane.y + (lane.kind === "member" ? 14 : lane.height / 2);
       this.font(12, 600);
-      this.text(lane.name, 8, middle, colours.ink);
-      if (lane.kind === "member") {
+      // Names of real members often differ only at their ends.
+      this.text(lane.name.length > 10 ? `…${lane.name.slice(-9)}` : lane.name, 8, middle, colours.ink);
+      if (lane.kind === "member" && (!this.recording.origin || this.statusesOf[lane.index].length)) {
         const status = this.raftStatus(lane.index, this.cursor);
         this.font(10.5);
         this.text(`term ${status.term}`, 8, middle + 17, colours.dim);
@@ -276,12 +279,12 @@ class Diagram {
       const span = track.roles[i];
       if (span.from > this.view.upto) break;
       const name = span.is.replace("_", "-");
-      const box = this.box(span.from, span.upto, bar, thick, colours[name]);
+      const box = this.box(span.from, span.upto, bar, thick, span.is === "unknown" ? colours.grid : colours[name]);
       if (!box) continue;
       if (span.is === "down") this.hatch(box);
       const term = this.raftStatus(lane.index, Math.min(Math.max(span.from + 1e6, this.view.from), span.upto)).term;
       const dark = span.is === "leader";
-      const label = span.is === "down" ? "down" : `${name} · term ${term}`;
+      const label = span.is === "down" || span.is === "unknown" ? span.is : `${name} · term ${term}`;
       const colour = span.is === "down" ? "#ffffff" : dark ? colours["on-leader"] : colours["on-light"];
       this.text(label, box.x + 5, bar + thick / 2 + 0.5, colour, box.width - 8) ||
         this.text(name[0].toUpperCase(), box.x + 3, bar + thick / 2 + 0.5, colour, box.width - 4);

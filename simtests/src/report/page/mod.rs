@@ -35,7 +35,7 @@ pub fn page(recording: &Recording) -> String {
     let (sentence, steps) = in_short(recording);
     let data = Data {
         recording,
-        lines: recording.events.iter().map(|kept| kept.event.to_string()).collect(),
+        lines: recording.events.iter().map(|kept| named(kept.event.to_string(), recording)).collect(),
         flights: derive::flights(&recording.events),
         tracks: derive::tracks(recording),
         renewals: renewals(&recording.events),
@@ -51,6 +51,15 @@ pub fn page(recording: &Recording) -> String {
         ("diagram", DIAGRAM),
         ("script", SCRIPT),
     ])
+}
+
+/// Gives real members their names. The members of an event are among the first words of its line.
+fn named(line: String, recording: &Recording) -> String {
+    let Some(origin) = &recording.origin else { return line };
+    let name = |word: &str| origin.names.get(word.strip_prefix('m')?.parse::<usize>().ok()?.checked_sub(1)?);
+    let words = line.splitn(5, ' ').enumerate();
+    let words = words.map(|(nth, word)| name(word).filter(|_| nth < 4).map_or(word, String::as_str));
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Replaces each `{{name}}`, in one pass: inserted text is not searched again.

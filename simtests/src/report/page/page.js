@@ -13,6 +13,19 @@ function seconds(ns, digits) {
   return (ns / 1e9).toFixed(digits === undefined ? 6 : digits);
 }
 
+// A moment of the run: the time of day in UTC for real members, else the seconds since the beginning.
+function moment(ns, digits) {
+  if (!recording.origin) return `${seconds(ns, digits)} s`;
+  const places = Math.min(digits === undefined ? 6 : digits, 6);
+  const us = recording.origin.wall_us + Math.round(ns / 1e3);
+  const fraction = String(us % 1e6).padStart(6, "0").slice(0, places);
+  return new Date(Math.floor(us / 1e3)).toISOString().slice(11, 19) + (fraction && `.${fraction}`);
+}
+
+function memberName(slot) {
+  return recording.origin ? recording.origin.names[slot] : `m${slot + 1}`;
+}
+
 // The index of the first element of a sorted list for which `key` is not below `value`.
 function lowerBound(list, value, key) {
   let low = 0, high = list.length;
@@ -32,9 +45,8 @@ const KIND_OF = {
 const KIND_NAMES = { message: "messages", disk: "disk", life: "lives", note: "notes", client: "clients", fault: "faults" };
 
 function laneNames(event) {
-  const member = (slot) => `m${slot + 1}`;
-  if (event.member !== undefined) return [member(event.member)];
-  if (event.from !== undefined) return [member(event.from), member(event.to)];
+  if (event.member !== undefined) return [memberName(event.member)];
+  if (event.from !== undefined) return [memberName(event.from), memberName(event.to)];
   if (event.client !== undefined) return [`${isWatcher(event.client) ? "w" : "c"}${event.client}`];
   return [];
 }
@@ -100,7 +112,8 @@ function head() {
   const shown = recording.calls.filter((call) => call.client < READER).length;
   element("figures").textContent = `${recording.title} · ${recording.members} members · ${events.length.toLocaleString("en")} events · ` +
     `${shown.toLocaleString("en")} requests · ${recording.faults.length} faults · ${seconds(recording.simulated_ns, 3)} ${recording.seed ? "simulated seconds" : "seconds"}` +
-    (verdict.judge ? ` · violation at ${seconds(verdict.at)} s` : "") +
+    (verdict.word === "UNKNOWN" && recording.origin ? "" : verdict.judge ? ` · violation at ${moment(verdict.at)}` : "") +
+    (recording.origin ? ` · ${new Date(recording.origin.wall_us / 1e3).toISOString().slice(0, 10)}, times in UTC` : "") +
     (recording.seed ? ` · transcript ${recording.digest}` : "");
   element("said").hidden = !verdict.text.includes("\n");
   element("said").open = data.steps.length === 0;
@@ -129,7 +142,7 @@ function tables() {
     // Faults after the violation have not caused it.
     className: recording.verdict.judge && fault.from > recording.verdict.at ? "later" : "",
     cells: [seconds(fault.from), fault.upto > fault.from ? ((fault.upto - fault.from) / 1e6).toFixed(3) : "at once",
-      fault.members.map((member) => `m${member + 1}`).join(" "), fault.text],
+      fault.members.map(memberName).join(" "), fault.text],
   }));
   const failed = recording.verdict.judge !== "";
   fold("schedule", faults.length ? table([["at s", "number"], ["for ms", "number"], ["members", "name"], ["what", ""]], faults) : null, failed);
@@ -156,7 +169,7 @@ function orderTable() {
       event: call.call_event,
       className: call.accused === "no" ? "" : call.accused,
       cells: [String(revisionOf(call)), call.point ? seconds(call.point.at) : call.accused === "impossible" ? "none" : "", seconds(call.call),
-        call.ret === null ? "never" : seconds(call.ret), `#${call.id} ${call.client >= READER ? "checker" : `c${call.client}`}${call.member === null ? "" : ` → m${call.member + 1}`}`, call.request, call.response],
+        call.ret === null ? "never" : seconds(call.ret), `#${call.id} ${call.client >= READER ? "checker" : `c${call.client}`}${call.member === null ? "" : ` → ${memberName(call.member)}`}`, call.request, call.response],
     })));
 }
 
@@ -198,7 +211,7 @@ function row(i) {
   if (recording.verdict.judge && data.lines[i].startsWith(`-- ${recording.verdict.judge}: `)) kind = "violation";
   if (event.client !== undefined && isWatcher(event.client)) kind = "watch";
   const made = make("div", undefined, i === cursor ? `${kind} here` : kind);
-  made.appendChild(make("span", seconds(at, 9), "time"));
+  made.appendChild(make("span", recording.origin ? moment(at) : seconds(at, 9), "time"));
   made.appendChild(document.createTextNode(data.lines[i].replaceAll("\n", " ⏎ ")));
   made.dataset.event = i;
   return made;
@@ -241,39 +254,39 @@ function messageName(event) {
 
 function words(what) {
   if (!what) return null;
-  const during = (from, upto) => `${seconds(from)} s to ${seconds(upto)} s (${((upto - from) / 1e6).toFixed(3)} ms)`;
+  const during = (from, upto) => `${moment(from)} to ${moment(upto)} (${((upto - from) / 1e6).toFixed(3)} ms)`;
   if (what.call) {
     const call = what.call;
-    const point = call.point ? `takes effect at ${seconds(call.point.at)} s, revision ${call.point.revision}`
+    const point = call.point ? `takes effect at ${moment(call.point.at)}, revision ${call.point.revision}`
       : call.accused === "impossible" ? "has no place in any order" : "no point known";
-    return `#${call.id} ${call.client >= READER ? "checker" : `c${call.client}`} → ${call.member === null ? "a member" : `m${call.member + 1}`}: ${call.request} → ${call.response}\n` +
-      `${call.ret === null ? `${seconds(call.call)} s, never answered` : during(call.call, call.ret)}; ${point}` +
+    return `#${call.id} ${call.client >= READER ? "checker" : `c${call.client}`} → ${call.member === null ? "a member" : memberName(call.member)}: ${call.request} → ${call.response}\n` +
+      `${call.ret === null ? `${moment(call.call)}, never answered` : during(call.call, call.ret)}; ${point}` +
       (call.accused === "witness" ? "; the checker names it as evidence" : "");
   }
   if (what.renewal) {
     const { client, member, lease, answer, call, ret } = what.renewal;
-    return `c${client} → m${member + 1}: renew lease ${lease} → ${answer}\n${ret === null ? `${seconds(call)} s, never answered` : during(call, ret)}`;
+    return `c${client} → ${memberName(member)}: renew lease ${lease} → ${answer}\n${ret === null ? `${moment(call)}, never answered` : during(call, ret)}`;
   }
   if (what.flight) {
     const end = what.flight.arrived === null ? "lost" : `arrived after ${((what.flight.arrived - what.flight.sent) / 1e6).toFixed(3)} ms`;
-    return `${data.lines[what.flight.send_event]}\nsent at ${seconds(what.flight.sent)} s, ${end}`;
+    return `${data.lines[what.flight.send_event]}\nsent at ${moment(what.flight.sent)}, ${end}`;
   }
-  if (what.fault) return `${what.fault.text}\n${what.fault.upto > what.fault.from ? during(what.fault.from, what.fault.upto) : `${seconds(what.fault.from)} s, over at once`}`;
+  if (what.fault) return `${what.fault.text}\n${what.fault.upto > what.fault.from ? during(what.fault.from, what.fault.upto) : `${moment(what.fault.from)}, over at once`}`;
   if (what.reply) {
     const changes = what.reply.events.map((change) => `${change.is_delete ? "−" : "+"}${change.kv.key}@${change.kv.mod_revision}${change.is_delete ? "" : `=${change.kv.value.slice(0, 24)}`}`);
     const kind = what.reply.created ? "created" : what.reply.cancelled ? `cancelled, compacted at ${what.reply.compact_revision}` : changes.length ? changes.join(" ") : "progress";
-    return `w${recording.watchers[what.watcher].number} from m${what.stream.member + 1} at ${seconds(what.reply.at)} s, revision ${what.reply.revision}: ${kind}`;
+    return `w${recording.watchers[what.watcher].number} from ${memberName(what.stream.member)} at ${moment(what.reply.at)}, revision ${what.reply.revision}: ${kind}`;
   }
-  if (what.stream) return `w${recording.watchers[what.watcher].number}: a stream to m${what.stream.member + 1} from revision ${what.stream.start_revision || "now"}, ${seconds(what.stream.at)} s`;
-  if (what.disk) return `m${what.member + 1}: ${what.disk.is === "failed" ? "a sync failed; what it covered is gone" : "written and not synced"}\n${during(what.disk.from, what.disk.upto)}`;
+  if (what.stream) return `w${recording.watchers[what.watcher].number}: a stream to ${memberName(what.stream.member)} from revision ${what.stream.start_revision || "now"}, ${moment(what.stream.at)}`;
+  if (what.disk) return `${memberName(what.member)}: ${what.disk.is === "failed" ? "a sync failed; what it covered is gone" : "written and not synced"}\n${during(what.disk.from, what.disk.upto)}`;
   const status = diagram.raftStatus(what.member, what.span.upto);
-  return `m${what.member + 1}: ${what.span.is.replace("_", "-")}, ${during(what.span.from, what.span.upto)}\nat its end: term ${status.term}, commit ${status.commit}, last index ${status.last_index}`;
+  return `${memberName(what.member)}: ${what.span.is.replace("_", "-")}, ${during(what.span.from, what.span.upto)}\nat its end: term ${status.term}, commit ${status.commit}, last index ${status.last_index}`;
 }
 
 function describe(what) {
   const text = words(what) || words(picked);
   if (text) element("detail").textContent = text;
-  else if (events.length) element("detail").textContent = `${seconds(events[cursor].at, 9)} s  ${data.lines[cursor]}`;
+  else if (events.length) element("detail").textContent = `${moment(events[cursor].at, 9)}  ${data.lines[cursor]}`;
 }
 
 function click(what, at, lane) {
@@ -318,7 +331,7 @@ function setWindow(from) {
   if (whole) return;
   element("window-text").textContent = `This run has ${events.length.toLocaleString("en")} events. The diagram draws ${size.toLocaleString("en")} of them` +
     (recording.verdict.judge ? " around the failure" : "") +
-    `, from ${seconds(diagram.range.from, 3)} s to ${seconds(diagram.range.upto, 3)} s; the log and the data below have all.`;
+    `, from ${moment(diagram.range.from, 3)} to ${moment(diagram.range.upto, 3)}; the log and the data below have all.`;
   element("earlier").disabled = from === 0;
   element("later").disabled = drawn.upto === events.length;
 }
@@ -408,7 +421,8 @@ function keys(event) {
 }
 
 function legend() {
-  const entries = [["leader", "leader"], ["follower", "follower"], ["candidate", "candidate"], ["pre-candidate", "pre-candidate"], ["down", "down"],
+  const entries = [["leader", "leader"], ["follower", "follower"], ["candidate", "candidate"], ["pre-candidate", "pre-candidate"],
+    recording.origin ? ["grid", "unknown: not recorded"] : ["down", "down"],
     ["unsynced", "unsynced data"], ["failed", "failed sync"], ["write", "write"], ["read", "read"], ["refused", "refused"], ["unknown", "fate unknown"],
     ["point", "took effect"], ["watch", "watch event"], ["fault-band", "fault"], ["lost", "lost message"]];
   element("legend").replaceChildren(...entries.map(([colour, name]) => {
@@ -424,7 +438,7 @@ const diagram = new Diagram(element("diagram"), data, {
   hover: describe, click, messageName,
   drawn: () => {
     const { from, upto } = diagram.view;
-    element("hint").textContent = `${seconds(from)} s to ${seconds(upto)} s in sight` +
+    element("hint").textContent = `${moment(from)} to ${moment(upto)} in sight` +
       (diagram.arrowsLeftOut ? " · too many messages to draw: zoom in to see them" : "");
   },
 });

@@ -107,6 +107,8 @@ pub struct Span<K> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
+    /// A real member at a time that is not recorded.
+    Unknown,
     Down,
     Booting,
     Follower,
@@ -159,17 +161,23 @@ impl<K: Copy + PartialEq> SpanList<K> {
 }
 
 pub fn tracks(recording: &Recording) -> Vec<Track> {
-    let member = |member| track(&recording.events, member, recording.simulated_ns);
+    let first = |member: Slot| recording.origin.as_ref().and_then(|origin| origin.roles.get(member).copied());
+    let member = |member| track(&recording.events, member, first(member), recording.simulated_ns);
     (0..recording.members).map(member).collect()
 }
 
-fn track(events: &[Recorded], of: Slot, end: u64) -> Track {
+/// `first` is the first role of a real member. Its recording does not say what it did after its last event.
+fn track(events: &[Recorded], of: Slot, first: Option<Role>, end: u64) -> Track {
     let (mut roles, mut disk, mut paused) = (SpanList::new(), SpanList::new(), SpanList::new());
-    roles.set(0, Some(Role::Down));
+    roles.set(0, first.or(Some(Role::Down)));
+    let mut last = 0;
     let mut dirty: Vec<usize> = Vec::new();
     for Recorded { at, event } in events {
         match event {
             Event::Boot { member, .. } if *member == of => {
+                if first.is_some() {
+                    roles.set(last, Some(Role::Unknown));
+                }
                 roles.set(*at, Some(Role::Booting));
                 disk.set(*at, None);
             }
@@ -201,12 +209,23 @@ fn track(events: &[Recorded], of: Slot, end: u64) -> Track {
             }
             _ => {}
         }
+        if let Event::Note { member, .. }
+        | Event::Sync { member, .. }
+        | Event::Send { from: member, .. }
+        | Event::Deliver { to: member, .. } = event
+            && *member == of
+        {
+            last = *at;
+        }
+    }
+    if first.is_some() {
+        roles.set(last, Some(Role::Unknown));
     }
     Track { roles: roles.end(end), disk: disk.end(end), paused: paused.end(end) }
 }
 
 /// The role in a note of the core, which follows the level.
-fn role_of(line: &str) -> Option<Role> {
+pub fn role_of(line: &str) -> Option<Role> {
     let (_, note) = line.split_once(' ')?;
     if note.starts_with("booted ") {
         // A booted member is a follower, without another note.

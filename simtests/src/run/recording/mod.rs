@@ -58,6 +58,9 @@ pub struct Recording {
     /// The messages that reject a request: their time, sender, receiver and index.
     #[serde(default)]
     pub rejections: BTreeSet<(u64, Slot, Slot, u64)>,
+    /// Only for the replay of real members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     /// The durable files of the members' logs at the end.
     #[serde(skip)]
     pub files: Vec<MemberFile>,
@@ -66,6 +69,17 @@ pub struct Recording {
     pub lives: Vec<MemberFile>,
     #[serde(skip)]
     pub raft_steps: RaftSteps,
+}
+
+/// The facts that a replay of real members has, and a simulated run has not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Time 0, in microseconds since 1970.
+    pub wall_us: u64,
+    /// The name of each slot's member, or its ID.
+    pub names: Vec<String>,
+    /// The role of each before the first event.
+    pub roles: Vec<derive::Role>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

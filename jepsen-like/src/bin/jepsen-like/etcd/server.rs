@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum as _};
 use detcd_load::unused_port;
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use super::address::{Address, ClientFiles, HTTP1};
 use super::certificates::Certificates;
 use super::fetch::{self, Version};
 use super::rpc::Connection;
+use crate::processes::end_with_this;
 use crate::util::at_path;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -140,7 +142,7 @@ impl Server {
         let log = folder.join("log");
         let file = std::fs::File::create(&log).map_err(|error| io_error("its log", error))?;
         let errors = file.try_clone().map_err(|error| io_error("its log", error))?;
-        let mut child = Command::new(program)
+        let mut child = end_with_this(&mut Command::new(program), Signal::KILL)
             .env_clear()
             // detcd would end an alarm after five seconds, between two slow calls. etcd ignores the variable.
             .env("ETCD_AUTO_DISARM_NOSPACE", "false")

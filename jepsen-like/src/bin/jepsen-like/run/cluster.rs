@@ -10,12 +10,15 @@ use tokio::process::{Child, Command};
 
 use super::links::{Links, Proxy};
 use crate::etcd::{Address, Certificates, log_tail};
+use crate::processes::end_with_this;
 use crate::util::at_path;
 
 /// A member that does not stop within this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to start a member whose port another process has taken.
 const STARTS_MAX: u32 = 5;
+/// A member ends within this time if its port is taken.
+const FAILED_START: Duration = Duration::from_millis(300);
 /// The text in etcd's log when a port is taken.
 pub const PORT_TAKEN: &str = "address already in use";
 /// The folder for the members' recordings.
@@ -41,6 +44,8 @@ pub struct Settings<'a> {
     pub advertised: &'a [u16],
     /// The members run with `--record`, which only this project's etcd has.
     pub records: bool,
+    /// The links between members stay open, so their proxies need not know which member calls.
+    pub has_no_partitions: bool,
 }
 
 /// The place of a member, which a replacement inherits with its ports.
@@ -81,7 +86,7 @@ impl Cluster {
         seed: u64,
         settings: Settings<'_>,
     ) -> Result<Cluster, String> {
-        let Settings { disks, certificates, advertised, records } = settings;
+        let Settings { disks, certificates, advertised, records, has_no_partitions } = settings;
         let links = Links::new(members, seed);
         let mut slots = Vec::new();
         for member in 0..members {
@@ -91,7 +96,7 @@ impl Cluster {
                 disk: disks.iter().find(|(owner, _)| *owner == member).map(|(_, disk)| disk.clone()),
                 client: links.proxy(member, false).await.map_err(no_port)?,
                 advertised: advertised.get(member).copied(),
-                peer: links.proxy(member, true).await.map_err(no_port)?,
+                peer: links.proxy(member, !has_no_partitions).await.map_err(no_port)?,
                 state: State::Down,
                 initial_cluster: InitialCluster { cluster: String::new(), is_new: true },
             });
@@ -102,7 +107,13 @@ impl Cluster {
         let founders = cluster.initial_cluster(&all);
         for member in all {
             cluster.slots[member].initial_cluster.cluster.clone_from(&founders);
-            cluster.start_member(member).await?;
+            cluster.spawn(member, &[])?;
+        }
+        tokio::time::sleep(FAILED_START).await;
+        for member in 0..members {
+            if cluster.ended(member).is_some() {
+                cluster.start_member(member).await?;
+            }
         }
         Ok(cluster)
     }
@@ -173,8 +184,7 @@ impl Cluster {
         let mut tries = 1;
         loop {
             self.spawn(member, environment)?;
-            // A member ends at once if its port is taken.
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            tokio::time::sleep(FAILED_START).await;
             match self.ended(member) {
                 Some(_) if tries < STARTS_MAX && log_tail(&self.log(member)).contains(PORT_TAKEN) => {
                     tries += 1;
@@ -228,7 +238,7 @@ impl Cluster {
             // An interrupt at the terminal must not reach the members: this program stops them itself.
             .process_group(0)
             .kill_on_drop(true);
-        let child = command.spawn().map_err(at_path(&self.program))?;
+        let child = end_with_this(&mut command, Signal::KILL).spawn().map_err(at_path(&self.program))?;
         self.links.process(member, child.id().unwrap_or(0));
         let slot = &mut self.slots[member];
         slot.client.forward_to(client);

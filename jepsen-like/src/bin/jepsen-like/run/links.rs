@@ -4,6 +4,7 @@
 //! Each direction of a connection has its own link state, so partitions can be one-way. Bytes that are held back arrive
 //! later, like packets that TCP retransmits.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::processes::Socket;
 use crate::rng::Rng;
 use crate::util::Locked as _;
 
@@ -94,15 +96,15 @@ impl Links {
         self.table.send_replace(table);
     }
 
-    /// Opens a proxy for the peers or for the clients of a member.
+    /// Opens a proxy before a member. Unless it is `for_peers`, all callers count as clients.
     pub async fn proxy(&self, member: usize, for_peers: bool) -> std::io::Result<Proxy> {
         let target = Arc::new(AtomicU16::new(0));
         let (table, processes, leads_to) = (self.table.subscribe(), self.processes.clone(), target.clone());
         let mut rng = Rng::new(self.seed.locked().below(u64::MAX));
-        let port = listen(move |caller, from_port, port| {
+        let port = listen(ANY_PORT, move |caller| {
             let from = if for_peers {
                 // Unknown processes count as clients.
-                owner(from_port, port, &processes).map_or(Endpoint::Clients, Endpoint::Member)
+                owner(&caller, &processes).map_or(Endpoint::Clients, Endpoint::Member)
             } else {
                 Endpoint::Clients
             };
@@ -121,14 +123,20 @@ impl Links {
     }
 }
 
-/// Opens a loopback port and returns it. `accepted` gets each connection, with the caller's port and this one.
-pub async fn listen(mut accepted: impl FnMut(TcpStream, u16, u16) + Send + 'static) -> std::io::Result<u16> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
+/// A free port on loopback.
+pub const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// Opens a port and returns its number. `accepted` gets each connection.
+pub async fn listen(
+    at: SocketAddr,
+    mut accepted: impl FnMut(TcpStream) + Send + 'static,
+) -> std::io::Result<u16> {
+    let listener = TcpListener::bind(at).await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(async move {
         loop {
             match listener.accept().await {
-                Ok((stream, caller)) => accepted(stream, caller.port(), port),
+                Ok((stream, _)) => accepted(stream),
                 // `accept` fails if no descriptor is free, or if the caller has already left.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
@@ -219,24 +227,10 @@ impl Direction {
     }
 }
 
-/// The member whose process dialled from port `from` to port `to`, according to /proc.
-fn owner(from: u16, to: u16, processes: &[AtomicU32]) -> Option<usize> {
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let inode = table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_ascii_whitespace();
-        let port = |address: &str| u16::from_str_radix(address.rsplit(':').next()?, 16).ok();
-        let ends = (port(fields.nth(1)?)?, port(fields.next()?)?);
-        // The fields after the addresses: state, queues, timer, retransmissions, uid, timeout.
-        (ends == (from, to)).then(|| fields.nth(6).map(str::to_owned)).flatten()
-    })?;
-    let wanted = format!("socket:[{inode}]");
-    processes.iter().position(|process| {
-        let process = process.load(Ordering::Relaxed);
-        let Ok(files) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
-        files
-            .flatten()
-            .any(|file| std::fs::read_link(file.path()).is_ok_and(|link| link.as_os_str() == wanted.as_str()))
-    })
+/// The member whose process has made this connection.
+fn owner(caller: &TcpStream, processes: &[AtomicU32]) -> Option<usize> {
+    let socket = Socket::find(caller.peer_addr().ok()?, caller.local_addr().ok()?)?;
+    processes.iter().position(|process| socket.is_open_in(process.load(Ordering::Relaxed)))
 }
 
 #[cfg(test)]
@@ -245,13 +239,13 @@ mod tests {
 
     /// An echo server.
     async fn echo() -> u16 {
-        let echo = |mut caller: TcpStream, _, _| {
+        let echo = |mut caller: TcpStream| {
             tokio::spawn(async move {
                 let (mut from, mut to) = caller.split();
                 tokio::io::copy(&mut from, &mut to).await.ok();
             });
         };
-        listen(echo).await.unwrap()
+        listen(ANY_PORT, echo).await.unwrap()
     }
 
     fn table(from: Endpoint, to: Endpoint, link: Link) -> LinkTable {

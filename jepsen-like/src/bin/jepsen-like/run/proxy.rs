@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use detcd_load::unused_port;
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use crate::etcd::{Address, log_tail};
+use crate::processes::end_with_this;
 
 pub struct GrpcProxy {
     child: Child,
@@ -24,7 +26,7 @@ impl GrpcProxy {
         let endpoints: Vec<String> = members.iter().map(ToString::to_string).collect();
         let path = folder.join("proxy.log");
         let log = std::fs::File::create(&path).map_err(text)?;
-        let child = Command::new(program)
+        let child = end_with_this(&mut Command::new(program), Signal::KILL)
             .args(["grpc-proxy", "start", "--dial-keepalive-time=10s", "--dial-keepalive-timeout=2s"])
             .arg(format!("--listen-addr={address}"))
             .arg(format!("--advertise-client-url={address}"))

@@ -5,8 +5,10 @@ use std::io::IsTerminal as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
+
+use crate::processes::end_with_this;
 
 /// An interrupted command may take this long to end.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,6 +18,7 @@ pub async fn run(
     program: &OsStr,
     arguments: &[OsString],
     endpoints: &str,
+    seed: u64,
     interrupted: impl Future<Output = ()>,
 ) -> Result<ExitStatus, String> {
     let io_error = |error: std::io::Error| format!("{}: {error}", program.display());
@@ -25,7 +28,9 @@ pub async fn run(
     command
         .args(arguments)
         .envs([("ETCD_ENDPOINTS", endpoints), ("ETCDCTL_ENDPOINTS", endpoints)])
+        .env("JEPSEN_LIKE_SEED", seed.to_string())
         .kill_on_drop(true);
+    end_with_this(&mut command, Signal::TERM);
     if has_group {
         command.process_group(0);
     }
@@ -43,11 +48,14 @@ pub async fn run(
 
 /// Waits until the interrupted command has ended, and kills it after a while.
 async fn end(child: &mut Child, has_group: bool) -> std::io::Result<ExitStatus> {
-    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).filter(|_| has_group);
+    let process = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let group = process.filter(|_| has_group);
     let send = |signal| {
         if let Some(group) = group {
             // The command may have ended by now.
             kill_process_group(group, signal).ok();
+        } else if let Some(process) = process {
+            kill_process(process, signal).ok();
         }
     };
     send(Signal::TERM);

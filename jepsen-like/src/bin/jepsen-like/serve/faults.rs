@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use detcd_mistakes::record::{Request, Span, shown};
 
-use super::record::{Request, Span};
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -25,6 +25,8 @@ pub enum Fault {
     Busy,
     /// A connection is reset
     Reset,
+    /// A watch from "now" begins late
+    LateWatch,
 }
 
 impl Fault {
@@ -38,6 +40,7 @@ impl Fault {
             Fault::Slow => "slow",
             Fault::Busy => "busy",
             Fault::Reset => "reset",
+            Fault::LateWatch => "late-watch",
         }
     }
 }
@@ -73,6 +76,7 @@ const WRITE: Odds = &[
 const ACQUIRE: Odds = &[(Fault::Lease, 100), (Fault::Slow, 40), (Fault::Busy, 20), (Fault::Reset, 20)];
 const OTHER: Odds = &[(Fault::Slow, 30), (Fault::Busy, 20), (Fault::Reset, 10)];
 const WATCH: Odds = &[(Fault::Compaction, 500), (Fault::Reset, 250)];
+const WATCH_START: Odds = &[(Fault::LateWatch, 400)];
 const RENEWAL: Odds = &[(Fault::Lease, 40), (Fault::Reset, 10)];
 
 /// A watch loses its connection or its history after at most this many events.
@@ -83,11 +87,30 @@ const TTL_MAX: i64 = 20;
 pub struct Faults {
     seed: u64,
     kinds: Vec<Fault>,
+    /// The IDs of the only faults that may happen.
+    only: Option<Vec<String>>,
+    /// The faults that were drawn, in order.
+    pub drawn: Vec<Drawn>,
     /// The number of requests by method and key.
     seen: BTreeMap<(String, String), u64>,
     leases: BTreeMap<i64, Lease>,
     /// Clients that acquired a lock, with its lease.
     holders: Vec<(usize, i64)>,
+}
+
+/// A fault with the request that meets it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Drawn {
+    /// The same in each run, for `--only-faults`.
+    pub id: String,
+    pub text: String,
+}
+
+/// A request by its method and key, and the number of such requests.
+struct Place {
+    hash: u64,
+    /// As in "the second put of a".
+    words: String,
 }
 
 struct Lease {
@@ -98,7 +121,12 @@ struct Lease {
 
 impl Faults {
     pub fn new(seed: u64, kinds: Vec<Fault>) -> Faults {
-        Faults { seed, kinds, seen: BTreeMap::new(), leases: BTreeMap::new(), holders: Vec::new() }
+        let (seen, leases) = (BTreeMap::new(), BTreeMap::new());
+        Faults { seed, kinds, only: None, drawn: Vec::new(), seen, leases, holders: Vec::new() }
+    }
+
+    pub fn only(self, only: Option<Vec<String>>) -> Faults {
+        Faults { only, ..self }
     }
 
     pub fn for_call(&mut self, client: usize, method: &str, request: &Request) -> Option<Action> {
@@ -117,30 +145,66 @@ impl Faults {
             Request::Release { key } => (OTHER, key.to_vec(), None),
             Request::Revoke { .. } | Request::Other => return None,
         };
-        let mut rng = self.draw(method, &key);
-        Some(match self.choose(&mut rng, odds)? {
+        let (mut rng, place) = self.draw(method, &key);
+        let action = match self.choose(&mut rng, odds)? {
             Fault::Leader => Action::MoveLeader,
             Fault::LostAnswer => Action::LoseAnswer { resets: rng.percent(30) },
             Fault::Lease => Action::Outlive(lease.filter(|lease| self.is_short(*lease))?),
             Fault::Slow => Action::Delay(Duration::from_millis(300 + rng.below(2_000))),
             Fault::Busy => Action::Refuse,
-            Fault::Reset | Fault::Compaction => Action::Reset,
-        })
+            Fault::Reset | Fault::Compaction | Fault::LateWatch => Action::Reset,
+        };
+        let effect = match action {
+            Action::MoveLeader => "meets a new leader".to_owned(),
+            Action::LoseAnswer { .. } => "is applied, and its answer is lost".to_owned(),
+            Action::Outlive(_) => "is answered when the lease of its lock has ended".to_owned(),
+            Action::Delay(span) => format!("is answered {:.1} s late", span.as_secs_f64()),
+            Action::Refuse => "is refused, since the member is busy".to_owned(),
+            Action::Reset => "loses its connection".to_owned(),
+        };
+        self.admit(&place, &effect).then_some(action)
     }
 
     /// A fault for a new watch, with the number of events that it delivers before.
     pub fn for_watch(&mut self, span: &Span) -> Option<(Fault, u64)> {
-        let mut rng = self.draw("watch", &span.key);
-        let fault = self.choose(&mut rng, WATCH)?;
-        Some((fault, 1 + rng.below(EVENTS_MAX)))
+        let (mut rng, place) = self.draw("watch", &span.key);
+        let (fault, events) = (self.choose(&mut rng, WATCH)?, 1 + rng.below(EVENTS_MAX));
+        let effect =
+            if fault == Fault::Compaction { "is ended by a compaction" } else { "loses its connection" };
+        self.admit(&place, &format!("{effect} after its {} event", ordinal(events)))
+            .then_some((fault, events))
+    }
+
+    /// The time by which a watch without a start revision reaches the member late.
+    pub fn for_watch_start(&mut self, span: &Span) -> Option<Duration> {
+        let (mut rng, place) = self.draw("watch from now", &span.key);
+        self.choose(&mut rng, WATCH_START)?;
+        let delay = rng.millis((200, 600));
+        self.admit(&place, &format!("begins {:.1} s late", delay.as_secs_f64())).then_some(delay)
     }
 
     /// A fault for a lease's renewal: its end, or a reset connection.
     pub fn for_renewal(&mut self, lease: i64) -> Option<Fault> {
         let name = self.leases.get(&lease).map(|lease| lease.name.clone()).unwrap_or_default();
-        let mut rng = self.draw("renew", name.as_bytes());
-        let fault = self.choose(&mut rng, RENEWAL)?;
-        (fault != Fault::Lease || self.is_short(lease)).then_some(fault)
+        let (mut rng, place) = self.draw("renew", name.as_bytes());
+        let fault =
+            self.choose(&mut rng, RENEWAL).filter(|fault| *fault != Fault::Lease || self.is_short(lease))?;
+        let effect = if fault == Fault::Lease {
+            "is held back until the lease has ended"
+        } else {
+            "loses its connection"
+        };
+        self.admit(&place, effect).then_some(fault)
+    }
+
+    /// Notes a fault, unless `only` leaves it out.
+    fn admit(&mut self, place: &Place, effect: &str) -> bool {
+        let id = format!("{:08x}", place.hash >> 32);
+        let is_admitted = self.only.as_ref().is_none_or(|only| only.contains(&id));
+        if is_admitted {
+            self.drawn.push(Drawn { id, text: format!("{} {effect}", place.words) });
+        }
+        is_admitted
     }
 
     pub fn granted(&mut self, lease: i64, ttl: i64) {
@@ -160,12 +224,9 @@ impl Faults {
         }
     }
 
-    /// The lease of a lock that the client holds. Some clients spread their requests over several connections;
-    /// a single holder is known all the same.
+    /// The lease of a lock that the client holds.
     fn held_lease(&self, client: usize) -> Option<i64> {
-        let own = self.holders.iter().rev().find(|(holder, _)| *holder == client);
-        let only = if self.holders.len() == 1 { self.holders.first() } else { None };
-        own.or(only).map(|(_, lease)| *lease)
+        self.holders.iter().rev().find(|(holder, _)| *holder == client).map(|(_, lease)| *lease)
     }
 
     fn is_short(&self, lease: i64) -> bool {
@@ -173,12 +234,14 @@ impl Faults {
     }
 
     /// Random numbers for the next request of its kind.
-    fn draw(&mut self, method: &str, key: &[u8]) -> Rng {
+    fn draw(&mut self, method: &str, key: &[u8]) -> (Rng, Place) {
         let key = self.stable(key);
         let seen = self.seen.entry((method.to_owned(), key.clone())).or_default();
         *seen += 1;
         let sequence = [method.as_bytes(), b"\0", key.as_bytes(), b"\0", &seen.to_le_bytes()].concat();
-        Rng::new(self.seed ^ hash(&sequence))
+        let words = format!("the {} {} {}", ordinal(*seen), noun(method), shown(key.as_bytes()));
+        let hash = hash(&sequence);
+        (Rng::new(self.seed ^ hash), Place { hash, words })
     }
 
     /// The key, with a name for a lease's ID at its end: clients of locks make such keys, and IDs differ in each run.
@@ -205,6 +268,28 @@ impl Faults {
     }
 }
 
+fn ordinal(number: u64) -> String {
+    const WORDS: [&str; 9] =
+        ["first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"];
+    match (number, number % 100 / 10, number % 10) {
+        (1..=9, ..) => WORDS[number as usize - 1].to_owned(),
+        (_, 0 | 2.., last @ 1..=3) => format!("{number}{}", ["st", "nd", "rd"][last as usize - 1]),
+        _ => format!("{number}th"),
+    }
+}
+
+/// The words for a request before its key.
+fn noun(method: &str) -> String {
+    match method.rsplit('/').next().unwrap_or_default() {
+        "Range" => "get of".to_owned(),
+        "DeleteRange" => "delete of".to_owned(),
+        "Txn" => "transaction on".to_owned(),
+        "LeaseGrant" => "grant of a lease with the TTL".to_owned(),
+        "renew" => "renewal of".to_owned(),
+        other => format!("{} of", other.to_lowercase()),
+    }
+}
+
 /// FNV-1a, followed by the last step of SplitMix64, since FNV mixes the last bytes badly. It must never change: a seed has to
 /// find its failure again.
 fn hash(bytes: &[u8]) -> u64 {
@@ -220,8 +305,8 @@ fn hash(bytes: &[u8]) -> u64 {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::record::{Edit, Put, Write};
     use super::*;
+    use detcd_mistakes::record::{Edit, Put, Write};
 
     const ALL: &[Fault] = &[
         Fault::Leader,
@@ -263,6 +348,23 @@ mod tests {
         let without = sequence(&mut Faults::new(7, vec![Fault::LostAnswer]), "a", 200);
         let lost = |action: Option<Action>| action.filter(|one| matches!(one, Action::LoseAnswer { .. }));
         assert_eq!(all.into_iter().map(lost).collect::<Vec<_>>(), without);
+    }
+
+    #[test]
+    fn a_single_fault_can_be_repeated_by_its_id() {
+        let mut all = Faults::new(7, vec![Fault::LostAnswer]);
+        let actions = sequence(&mut all, "a", 200);
+        let nth = actions.iter().rposition(Option::is_some).unwrap();
+        let last = all.drawn.pop().unwrap();
+        let text = format!("the {} put of a is applied, and its answer is lost", ordinal(nth as u64 + 1));
+        assert_eq!(last.text, text);
+        let mut only = Faults::new(7, ALL.to_vec()).only(Some(vec![last.id.clone()]));
+        let again = sequence(&mut only, "a", 200);
+        assert_eq!((&again[nth], again.iter().flatten().count(), only.drawn), (&actions[nth], 1, vec![last]));
+        assert_eq!(
+            [2, 11, 12, 21, 102, 113].map(ordinal),
+            ["second", "11th", "12th", "21st", "102nd", "113th"]
+        );
     }
 
     #[test]

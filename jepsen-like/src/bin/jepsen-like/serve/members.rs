@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use detcd_proto::{Message, etcdserverpb as pb};
 
 use crate::etcd::{Address, Connection, Metadata, log_tail, path};
-use crate::run::cluster::{Cluster, Settings};
+use crate::run::cluster::{Cluster, PORT_TAKEN, Settings};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,13 +22,19 @@ pub async fn start(
     seed: u64,
     advertised: &[u16],
 ) -> Result<(Cluster, Members), String> {
-    let settings = Settings { advertised, ..Settings::default() };
+    let settings = Settings { advertised, has_no_partitions: true, ..Settings::default() };
     let mut cluster = Cluster::start(program, folder, advertised.len(), seed, settings).await?;
-    let addresses = (0..cluster.len()).filter_map(|member| cluster.direct_address(member)).collect();
-    let members = Members { addresses };
+    let mut members = Members::of(&cluster);
     let begin = Instant::now();
     for member in 0..cluster.len() {
         while let Err(error) = members.revision(member).await {
+            // On a busy machine, a member can take long to notice that its port is taken.
+            for late in 0..cluster.len() {
+                if cluster.ended(late).is_some() && log_tail(&cluster.log(late)).contains(PORT_TAKEN) {
+                    cluster.start_member(late).await?;
+                    members = Members::of(&cluster);
+                }
+            }
             if let Some(ended) = ended(&mut cluster) {
                 return Err(ended);
             }
@@ -55,6 +61,12 @@ pub fn ended(cluster: &mut Cluster) -> Option<String> {
 }
 
 impl Members {
+    fn of(cluster: &Cluster) -> Members {
+        Members {
+            addresses: (0..cluster.len()).filter_map(|member| cluster.direct_address(member)).collect(),
+        }
+    }
+
     #[cfg(test)]
     pub fn at(addresses: Vec<Address>) -> Members {
         Members { addresses }

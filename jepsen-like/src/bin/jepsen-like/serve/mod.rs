@@ -1,31 +1,36 @@
-//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and checkers say
-//! what the application did wrong.
+//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and the rules of
+//! `detcd-mistakes` say what the application did wrong.
 
-mod checkers;
+mod clock;
 mod command;
+mod decode;
 mod faults;
 mod members;
-mod messages;
+mod once;
 mod page;
 mod proxy;
-mod record;
+mod reduce;
 mod results;
+mod seeds;
 mod session;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use std::ffi::OsString;
-use std::io::Write as _;
+use std::net::SocketAddr;
+use std::num::NonZero;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitCode;
 
 use clap::Args;
+use detcd_mistakes::Selector;
 
-use self::faults::{Fault, Faults};
-use self::session::Session;
+use self::faults::Fault;
 use crate::etcd::{Target, TlsArgs};
 use crate::util::{at_path, fault_list};
-use crate::{exit_code, interrupt, run};
+use crate::{interrupt, run};
 
 /// Serves a real cluster that fails, and says what your application did wrong
 #[derive(Args)]
@@ -34,15 +39,46 @@ pub struct ServeArgs {
     /// The seed for the faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
+    /// Run the command with so many seeds from 0, or with those from A up to B without it, and reduce the first failure
+    #[arg(long, value_name = "N|A..B", value_parser = seeds::parse, requires = "command")]
+    #[arg(conflicts_with_all = ["seed", "only_faults", "listen"])]
+    seeds: Option<Range<u64>>,
+    /// The seeds that run at the same time; 1 for a command that cannot run twice at once [default: two for each core]
+    #[arg(long, value_name = "N", requires = "seeds")]
+    jobs: Option<NonZero<usize>>,
+    /// Run the other seeds after a failure
+    #[arg(long, requires = "seeds")]
+    keep_going: bool,
+    /// Do not look for the fewest faults that a failure needs
+    #[arg(long, requires = "seeds")]
+    no_reduce: bool,
+    /// The application intends this: a question is not asked, and a mistake does not count; KEY may end with *
+    #[arg(long, value_name = "RULE:KEY")]
+    allow: Vec<Selector>,
+    /// The application does not intend this: a question counts as a mistake; `all` for every question
+    #[arg(long, value_name = "RULE:KEY")]
+    deny: Vec<Selector>,
     #[arg(long, default_value_t = 3, value_parser = run::members)]
     members: usize,
     /// The etcd to run: a program, or 3.5.1 or 3.4.23 to fetch a real one [default: the etcd beside this program, or the one
     /// in PATH]
     #[arg(long, value_name = "PROGRAM|VERSION")]
     etcd: Option<String>,
-    /// The faults: leader, lost-answer, compaction, lease, slow, busy, reset; or all, or none
+    /// The faults: leader, lost-answer, compaction, lease, slow, busy, reset, late-watch; or all, or none
     #[arg(long, value_name = "KINDS", default_value = "all", value_parser = kinds)]
     faults: Kinds,
+    /// Only these of the seed's faults, as a reduced failure names them; or none
+    #[arg(long, value_name = "IDS", value_parser = ids, requires = "seed")]
+    only_faults: Option<Ids>,
+    /// End the command after so many seconds
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    /// The address of the first member; the others have the next ports [default: free ports of 127.0.0.1]
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// End as after Ctrl-C when the process that has started this one is gone
+    #[arg(long)]
+    end_with_parent: bool,
     /// The folder for the report, the record and the members' logs; it may hold those of an earlier session [default: runs/seed-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -52,23 +88,27 @@ pub struct ServeArgs {
 }
 
 const HELP: &str = "\
-The command finds the members in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS, as http://127.0.0.1:PORT,...
+The command finds the members in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS, as http://127.0.0.1:PORT,..., and the seed in
+JEPSEN_LIKE_SEED.
 
 Each fault follows the application's requests: which one meets it depends on the seed, the method and key, and how many such
 requests came before. The same seed and the same requests meet the same faults.
 
 Examples:
-  jepsen-like serve --seed 7 -- go test ./...
-  jepsen-like serve --etcd /usr/bin/etcd --faults lost-answer,reset -- pytest
+  jepsen-like serve --seeds 20 -- go test ./...
+  jepsen-like serve --seed 7 --allow doubled-write:heartbeat -- pytest
+  jepsen-like serve --etcd /usr/bin/etcd --faults lost-answer,reset -- npm test
   jepsen-like serve
 
 Files in the folder:
-  report.html            mistakes, faults and requests, for a browser
+  report.html            mistakes, questions, faults and requests, for a browser
   junit.xml              the rules as test cases
-  findings.json          the mistakes, for programs
+  findings.json          the mistakes and questions, for programs
   record.txt, m1.log ... all requests and faults, and the members' logs
+  summary.json           with --seeds, the outcome of each
 
-Exit codes: 0 nothing wrong, 1 a mistake was found, 2 nothing could run, 3 no mistake was found but the command failed.";
+Exit codes: 0 no mistake, 1 a mistake was found, 2 nothing could run or be judged, 3 no mistake was found but the command
+failed. A question alone does not fail.";
 
 #[derive(Clone)]
 struct Kinds(Vec<Fault>);
@@ -77,8 +117,28 @@ fn kinds(text: &str) -> Result<Kinds, String> {
     fault_list(text).map(Kinds)
 }
 
+#[derive(Clone)]
+struct Ids(Vec<String>);
+
+fn ids(text: &str) -> Result<Ids, String> {
+    let ids =
+        text.split(',').map(|id| id.trim().to_ascii_lowercase()).filter(|id| !id.is_empty() && id != "none");
+    let checked = ids.map(|id| match id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        true => Ok(id),
+        false => Err(format!("{id:?} is not the ID of a fault, which has eight hex digits")),
+    });
+    checked.collect::<Result<_, _>>().map(Ids)
+}
+
 pub async fn run(args: &ServeArgs) -> Result<ExitCode, String> {
-    let mut interrupted = interrupt::listen().map_err(|error| format!("cannot handle signals: {error}"))?;
+    let signalled = interrupt::listen().map_err(|error| format!("cannot handle signals: {error}"))?;
+    let orphaned = once::orphaned();
+    let interrupted = async {
+        tokio::select! {
+            () = signalled => {}
+            () = orphaned, if args.end_with_parent => {}
+        }
+    };
     let etcd = args.etcd.clone().unwrap_or_else(default_etcd);
     if etcd.contains("://") {
         return Err("--etcd must be a program, since this command starts its own members".to_owned());
@@ -87,61 +147,11 @@ pub async fn run(args: &ServeArgs) -> Result<ExitCode, String> {
     let Target::Program { path: program, .. } = &target else { unreachable!("only URLs are addresses") };
     // A wrong path fails here, before any file is created.
     target.release().await.map_err(|error| format!("{error}\nName an etcd with --etcd"))?;
-    let seed = args.seed.unwrap_or_else(run::any_seed);
-    if let Some(folder) = &args.out {
-        remove_earlier(folder)?;
-    }
-    let folder = run::folder(args.out.as_deref(), seed)?;
-    let mut kinds = args.faults.0.clone();
-    // A single member cannot hand its leadership over.
-    kinds.retain(|kind| *kind != Fault::Leader || args.members > 1);
-    let session = Session::new(Faults::new(seed, kinds));
-    let mut ports = Vec::new();
-    for member in 0..args.members {
-        let port =
-            proxy::open(session.clone(), member).await.map_err(|error| format!("no free port: {error}"))?;
-        ports.push(port);
-    }
-    let started = tokio::select! {
-        started = members::start(program, &folder, seed, &ports) => started,
-        () = &mut interrupted => Err("interrupted; the members were killed".to_owned()),
+    let code = match &args.seeds {
+        Some(seeds) => seeds::run(args, seeds.clone(), program, interrupted).await,
+        None => once::run(args, program, interrupted).await,
     };
-    if started.is_err() {
-        // The members are dead. Their logs stay.
-        for member in 1..=args.members {
-            std::fs::remove_dir_all(folder.join(format!("m{member}.etcd"))).ok();
-        }
-    }
-    let (mut cluster, members) = started?;
-    session.begin(members);
-    let urls: Vec<String> = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
-    let urls = urls.join(",");
-    // `println!` ends this program without its members if the reader of standard output has gone.
-    writeln!(std::io::stdout(), "ETCD_ENDPOINTS={urls}\nETCDCTL_ENDPOINTS={urls}").ok();
-
-    let status = match args.command.split_first() {
-        None => {
-            writeln!(std::io::stdout(), "serving with seed {seed} until Ctrl-C").ok();
-            interrupted.await;
-            None
-        }
-        Some((program, arguments)) => Some(command::run(program, arguments, &urls, interrupted).await),
-    };
-    let crashed = members::ended(&mut cluster);
-    for data in cluster.end().await? {
-        std::fs::remove_dir_all(&data).map_err(at_path(&data))?;
-    }
-    // A command that cannot start leaves no data either.
-    let status = status.transpose()?;
-    let command: Vec<_> = args.command.iter().map(|word| word.to_string_lossy()).collect();
-    let command = if command.is_empty() { "no command".to_owned() } else { command.join(" ") };
-    let ending = status.map(|status| format!(" ended with {status}")).unwrap_or_default();
-    let facts = format!("seed {seed}, {} members, {command}{ending}", args.members);
-    let findings = results::report(&folder, &facts, &session.record())?;
-    if let Some(crashed) = crashed {
-        return Err(crashed);
-    }
-    Ok(ExitCode::from(code(findings, status)))
+    code.map(ExitCode::from)
 }
 
 /// Removes what an earlier session left, so that the same command can be repeated. Folders with other files stay.
@@ -152,9 +162,10 @@ fn remove_earlier(folder: &Path) -> Result<(), String> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let member = name.strip_suffix(".log").or_else(|| name.strip_suffix(".etcd"));
         let number = member.and_then(|member| member.strip_prefix('m')).map(str::parse::<usize>);
-        matches!(number, Some(Ok(_))) || results::FILES.contains(&&*name)
+        matches!(number, Some(Ok(_))) || results::FILES.contains(&&*name) || seeds::is_own(&name)
     };
-    if !folder.join("m1.log").exists() || !entries.iter().all(is_own) {
+    let is_session = ["m1.log", seeds::SUMMARY].iter().any(|mark| folder.join(mark).exists());
+    if !is_session || !entries.iter().all(is_own) {
         return Ok(());
     }
     for path in entries {
@@ -163,14 +174,6 @@ fn remove_earlier(folder: &Path) -> Result<(), String> {
         removed.map_err(at_path(&path))?;
     }
     Ok(())
-}
-
-fn code(findings: usize, status: Option<ExitStatus>) -> u8 {
-    match (findings, status) {
-        (1.., _) => exit_code::VIOLATION,
-        (0, Some(status)) if !status.success() => exit_code::COMMAND_FAILED,
-        (0, _) => 0,
-    }
 }
 
 /// The etcd beside this program, or the one in PATH.

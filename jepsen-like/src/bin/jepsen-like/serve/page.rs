@@ -2,51 +2,93 @@
 
 use std::fmt::{self, Write as _};
 
-use super::checkers::{Evidence, Finding};
-use super::record::{Record, Time};
+use detcd_mistakes::record::Time;
+use detcd_mistakes::{Finding, Level};
+
+use super::results::{Report, shell_word};
 
 /// The maximum number of rows in a table, since more make browsers slow. The page says how many it leaves out.
 const ROWS_MAX: usize = 5_000;
 
-pub fn page(facts: &str, findings: &[Finding], record: &Record) -> String {
+/// A time, its source, and a text.
+type Row = (Time, String, String);
+
+pub fn page(report: &Report) -> String {
     let mut page = String::from(HEAD);
-    body(&mut page, facts, findings, record).expect("writing to a String cannot fail");
+    body(&mut page, report).expect("writing to a String cannot fail");
     page
 }
 
-fn body(page: &mut String, facts: &str, findings: &[Finding], record: &Record) -> fmt::Result {
-    let verdict = match findings.len() {
-        0 => "<h1 class=good>No mistake found</h1>".to_owned(),
-        1 => "<h1 class=bad>The application made a mistake</h1>".to_owned(),
-        many => format!("<h1 class=bad>The application made {many} mistakes</h1>"),
+fn body(page: &mut String, report: &Report) -> fmt::Result {
+    let record = &report.record;
+    let (class, verdict) = match report.mistakes().count() {
+        0 if report.why_not_judged().is_some() => ("open", "Not judged".to_owned()),
+        0 => ("good", "No mistake found".to_owned()),
+        1 => ("bad", "The application made a mistake".to_owned()),
+        many => ("bad", format!("The application made {many} mistakes")),
     };
-    writeln!(page, "{verdict}\n<p>{}</p>", escaped(facts))?;
-    for finding in findings {
-        writeln!(page, "<section><h2>{}</h2>", finding.rule)?;
-        writeln!(page, "<p>{}</p>", escaped(&finding.text))?;
-        table(page, &finding.evidence)?;
-        writeln!(page, "<p class=advice><b>Change:</b> {}</p></section>", escaped(finding.advice))?;
+    let questions = match report.questions().count() {
+        0 => String::new(),
+        1 => ", <span class=open>one question</span>".to_owned(),
+        many => format!(", <span class=open>{many} questions</span>"),
+    };
+    writeln!(page, "<h1 class={class}>{verdict}{questions}</h1>")?;
+    writeln!(page, "<p>{}<br>Begun at {}</p>", escaped(&report.facts), report.clock.whole(0))?;
+    for remark in
+        report.why_not_judged().map(|why| format!("The reason: {why}")).into_iter().chain(report.remarks())
+    {
+        writeln!(page, "<p>{remark}</p>")?;
     }
-    timeline(page, findings, record)?;
+    for finding in &report.findings {
+        section(page, report, finding)?;
+    }
+    timeline(page, report)?;
     writeln!(page, "<h2>What was done to it</h2>")?;
     let faults = record.faults.iter().map(|fault| {
         let request = fault.call.map(|call| format!(" — {}", record.calls[call].text)).unwrap_or_default();
-        Evidence { at: fault.at, text: format!("{}: {}{request}", fault.fault, fault.text) }
+        (fault.at, fault.fault.to_owned(), format!("{}{request}", fault.text))
     });
-    table(page, &faults.collect::<Vec<_>>())?;
+    table(page, report, &faults.collect::<Vec<_>>())?;
     writeln!(page, "<details><summary>All {} requests</summary>", record.calls.len())?;
-    let requests = record.calls.iter().map(|call| Evidence {
-        at: call.at,
-        text: format!("client {} to m{}: {}: {}", call.client, call.member + 1, call.text, call.outcome()),
+    let requests = record.calls.iter().map(|call| {
+        (call.at, record.clients[call.client].name.clone(), format!("{}: {}", call.text, call.outcome()))
     });
-    table(page, &requests.collect::<Vec<_>>())?;
+    table(page, report, &requests.collect::<Vec<_>>())?;
     writeln!(page, "</details></main></html>")
 }
 
-fn table(page: &mut String, rows: &[Evidence]) -> fmt::Result {
+fn class(finding: &Finding) -> &'static str {
+    if finding.level == Level::Mistake { "mistake" } else { "question" }
+}
+
+fn section(page: &mut String, report: &Report, finding: &Finding) -> fmt::Result {
+    let (title, advice) = match finding.level {
+        Level::Mistake => ("Mistake", "Change:"),
+        Level::Question => ("Question", "If not:"),
+    };
+    let (class, key) = (class(finding), escaped(&finding.key));
+    writeln!(page, "<section class={class}><h2>{title}: {} of <code>{key}</code></h2>", finding.rule)?;
+    writeln!(page, "<p>{}</p>", escaped(&finding.text))?;
+    let rows = finding.evidence.iter().map(|one| (one.at, one.source(&report.record), one.text.clone()));
+    table(page, report, &rows.collect::<Vec<_>>())?;
+    if finding.repeats > 0 {
+        writeln!(page, "<p>More cases with this key: {}.</p>", finding.repeats)?;
+    }
+    writeln!(page, "<p class=advice><b>{advice}</b> {}</p>", escaped(finding.advice))?;
+    if finding.level == Level::Question {
+        let selector = escaped(&shell_word(&finding.selector()));
+        writeln!(
+            page,
+            "<p>Answer yes with <code>--allow {selector}</code>, or no with <code>--deny {selector}</code>.</p>"
+        )?;
+    }
+    writeln!(page, "</section>")
+}
+
+fn table(page: &mut String, report: &Report, rows: &[Row]) -> fmt::Result {
     page.push_str("<table>\n");
-    for Evidence { at, text } in rows.iter().take(ROWS_MAX) {
-        writeln!(page, "<tr><td>{:.3} s<td>{}", *at as f64 / 1e6, escaped(text))?;
+    for (at, source, text) in rows.iter().take(ROWS_MAX) {
+        writeln!(page, "<tr><td>{}<td>{}<td>{}", report.clock.of_day(*at), escaped(source), escaped(text))?;
     }
     page.push_str("</table>\n");
     match rows.len() {
@@ -56,36 +98,29 @@ fn table(page: &mut String, rows: &[Evidence]) -> fmt::Result {
     }
 }
 
-/// Requests as ticks, with faults above and mistakes below.
-fn timeline(page: &mut String, findings: &[Finding], record: &Record) -> fmt::Result {
+/// Requests as ticks, with faults above and findings below.
+fn timeline(page: &mut String, Report { record, findings, .. }: &Report) -> fmt::Result {
     const WIDTH: f64 = 1000.0;
-    let calls = || record.calls.iter().map(|call| call.at);
-    let end = calls().chain(record.faults.iter().map(|fault| fault.at)).max().unwrap_or(0).max(1);
+    let end = record.end.max(1);
     let x = |at: Time| at as f64 * WIDTH / end as f64;
     writeln!(
         page,
-        "<svg viewBox=\"0 0 1000 46\" role=img aria-label=\"requests, faults and mistakes over time\">"
+        "<svg viewBox=\"-6 0 1012 46\" role=img aria-label=\"requests, faults and findings over time\">"
     )?;
-    for at in calls().take(ROWS_MAX) {
-        writeln!(page, "<path class=call d=\"M{:.1} 18v10\"/>", x(at))?;
+    for call in record.calls.iter().take(ROWS_MAX) {
+        writeln!(page, "<path class=call d=\"M{:.1} 18v10\"/>", x(call.at))?;
     }
-    for fault in &record.faults {
-        let text = escaped(&fault.text);
-        writeln!(page, "<circle class=fault cx={:.1} cy=10 r=4><title>{text}</title></circle>", x(fault.at))?;
-    }
-    for finding in findings {
-        let text = escaped(&finding.text);
+    let faults = record.faults.iter().map(|fault| ("fault", 10, fault.at, &fault.text));
+    for (class, y, at, text) in faults.chain(findings.iter().map(|one| (class(one), 38, one.at, &one.text))) {
         writeln!(
             page,
-            "<circle class=mistake cx={:.1} cy=38 r=5><title>{text}</title></circle>",
-            x(finding.at)
+            "<circle class={class} cx={:.1} cy={y} r=4><title>{}</title></circle>",
+            x(at),
+            escaped(text)
         )?;
     }
-    writeln!(
-        page,
-        "</svg><p class=key>Yellow: faults. Lines: requests. Red: mistakes. {:.1} s in all.</p>",
-        end as f64 / 1e6
-    )
+    let key = "Yellow: faults. Lines: requests. Red: mistakes. Blue: questions.";
+    writeln!(page, "</svg><p class=key>{key} {:.1} s in all.</p>", end as f64 / 1e6)
 }
 
 /// Escapes text for HTML and XML, and replaces the characters that XML cannot hold.
@@ -99,11 +134,11 @@ const HEAD: &str = "<!doctype html><html lang=en><meta charset=utf-8><meta name=
 <title>jepsen-like serve</title><style>
 :root{color-scheme:light dark;font:15px/1.5 system-ui,sans-serif}
 main{max-width:70rem;margin:0 auto;padding:1rem 1.5rem} h1{font-size:1.4rem} h2{font-size:1.05rem}
-.good{color:#287a3e} .bad{color:#c2362b}
-section{border-left:4px solid #c2362b;padding:.1rem 1rem;margin:1rem 0;background:#8881}
+.good{color:#287a3e} .bad{color:#c2362b} .open{color:#3572c6}
+section{border-left:4px solid #c2362b;padding:.1rem 1rem;margin:1rem 0;background:#8881} section.question{border-color:#3572c6}
 .advice{background:#287a3e22;padding:.6rem .8rem;border-radius:6px}
 table{border-collapse:collapse;font:13px/1.5 ui-monospace,monospace} td{padding:.15rem .8rem .15rem 0;vertical-align:top;overflow-wrap:anywhere}
-td:first-child{white-space:nowrap;text-align:right;opacity:.7}
-svg{width:100%;margin-top:1rem} .call{stroke:currentColor;opacity:.5} .fault{fill:#e0a100} .mistake{fill:#c2362b} .key{font-size:.85rem;opacity:.8}
+td:first-child{white-space:nowrap;text-align:right;opacity:.7} td:nth-child(2){white-space:nowrap}
+svg{width:100%;margin-top:1rem} .call{stroke:currentColor;opacity:.5} .fault{fill:#e0a100} .mistake{fill:#c2362b} .question{fill:#3572c6} .key{font-size:.85rem;opacity:.8}
 </style><main>
 ";

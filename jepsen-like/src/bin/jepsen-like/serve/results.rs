@@ -1,93 +1,190 @@
 //! The results of a session: files for people, CI and programs, and a summary on the terminal.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::Path;
 
+use detcd_mistakes::messages::span_text;
+use detcd_mistakes::record::{Record, Time};
+use detcd_mistakes::{Answers, Evidence, Finding, Level, RULES, check};
 use serde_json::{Value, json};
 
-use super::checkers::{Finding, RULES, check};
-use super::messages::span_text;
+use super::clock::Clock;
+use super::faults::Drawn;
 use super::page::{escaped, page};
-use super::record::Record;
+use super::session::Session;
 use crate::util::at_path;
 
+/// The text that a session prints at its end.
+pub const SUMMARY_TEXT: &str = "summary.txt";
 /// The files of a report.
-pub const FILES: [&str; 4] = ["report.html", "junit.xml", "record.txt", "findings.json"];
+pub const FILES: [&str; 5] = ["report.html", "junit.xml", "record.txt", SUMMARY_TEXT, "findings.json"];
 
-/// The maximum number of findings of one rule in the summary. The page has all.
+/// The maximum number of findings of one rule and level in the summary. The page has all.
 const SHOWN_MAX: usize = 3;
 
-/// Checks the record and writes all files. Returns the number of findings.
-pub fn report(folder: &Path, facts: &str, record: &Record) -> Result<usize, String> {
-    let findings = check(record);
-    let write = |name: &str, text: &str| {
-        let path = folder.join(name);
-        std::fs::write(&path, text).map_err(at_path(&path))
-    };
-    write("report.html", &page(facts, &findings, record))?;
-    write("junit.xml", &junit(facts, &findings))?;
-    write("record.txt", &list(record))?;
-    // This file comes last: where it exists, the others do, too.
-    write("findings.json", &format!("{:#}\n", json(facts, &findings)))?;
-    print!("{}", summary(facts, &findings, record));
-    println!("report: {}", folder.join("report.html").display());
-    Ok(findings.len())
+pub struct Report {
+    /// Seed, members and command, in words.
+    pub facts: String,
+    pub record: Record,
+    pub clock: Clock,
+    /// Mistakes, and then questions.
+    pub findings: Vec<Finding>,
+    /// The number of findings that `--allow` has taken away.
+    pub allowed: usize,
+    /// The number of requests about keys that the record lacks.
+    pub unread: usize,
+    pub drawn: Vec<Drawn>,
 }
 
-fn json(facts: &str, findings: &[Finding]) -> Value {
-    let seconds = |at: u64| at as f64 / 1e6;
-    let findings = findings.iter().map(|finding| {
-        let requests =
-            finding.evidence.iter().map(|one| json!({ "seconds": seconds(one.at), "text": one.text }));
+impl Report {
+    /// Checks the record of a session that has ended at `end`.
+    pub fn new(facts: String, session: &Session, end: Time, answers: &Answers) -> Report {
+        let record = Record { end, ..session.record().clone() };
+        let (findings, allowed) = answers.apply(check(&record));
+        let drawn = session.faults().drawn.clone();
+        Report { facts, record, clock: session.clock(), findings, allowed, unread: session.unread(), drawn }
+    }
+
+    fn of_level(&self, level: Level) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.level == level)
+    }
+
+    pub fn mistakes(&self) -> impl Iterator<Item = &Finding> {
+        self.of_level(Level::Mistake)
+    }
+
+    pub fn questions(&self) -> impl Iterator<Item = &Finding> {
+        self.of_level(Level::Question)
+    }
+
+    /// The reason why there is nothing to judge.
+    pub fn why_not_judged(&self) -> Option<&'static str> {
+        let Record { calls, watches, renewals, clients, .. } = &self.record;
+        (calls.is_empty() && watches.is_empty() && renewals.is_empty()).then_some(if self.unread > 0 {
+            "all requests went to the JSON gateway, which passes them without faults or rules. Use a gRPC client."
+        } else if clients.is_empty() {
+            "no request arrived. The application must connect to the addresses in ETCD_ENDPOINTS."
+        } else {
+            "no request arrived that is about keys, leases or locks."
+        })
+    }
+
+    /// Sentences about what the verdict leaves out.
+    pub fn remarks(&self) -> Vec<String> {
+        let unread = (self.unread > 0 && self.why_not_judged().is_none()).then(|| {
+            format!("Requests that were not judged, such as those to the JSON gateway: {}.", self.unread)
+        });
+        let allowed = (self.allowed > 0).then(|| format!("Findings that --allow accepts: {}.", self.allowed));
+        unread.into_iter().chain(allowed).collect()
+    }
+
+    fn describe(&self, finding: &Finding) -> String {
+        let text = finding.describe(&self.record, |at| self.clock.of_day(at));
+        let selector = shell_word(&finding.selector());
+        match finding.level {
+            Level::Mistake => text,
+            Level::Question => {
+                format!("{text}  Answer yes with --allow {selector}, or no with --deny {selector}\n")
+            }
+        }
+    }
+}
+
+/// Writes all files, and prints the summary.
+pub fn write(folder: &Path, report: &Report) -> Result<(), String> {
+    let texts = [page(report), junit(report), list(report), summary(report), format!("{:#}\n", json(report))];
+    // findings.json comes last: where it exists, the others do, too.
+    for (name, text) in FILES.iter().zip(&texts) {
+        let path = folder.join(name);
+        std::fs::write(&path, text).map_err(at_path(&path))?;
+    }
+    // The reader may have gone with the parent of this process.
+    writeln!(std::io::stdout(), "{}report: {}", texts[3], folder.join(FILES[0]).display()).ok();
+    Ok(())
+}
+
+/// Quotes a word for a shell, if it needs that.
+pub fn shell_word(word: &str) -> String {
+    let is_plain =
+        !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,=@+".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+fn json(report: &Report) -> Value {
+    let seconds = |at: Time| at as f64 / 1e6;
+    let evidence = |one: &Evidence| {
+        json!({
+            "seconds": seconds(one.at),
+            "time": report.clock.whole(one.at),
+            "process": report.record.clients[one.client].name,
+            "caller": one.caller,
+            "text": one.text,
+        })
+    };
+    let finding = |finding: &Finding| {
         json!({
             "rule": finding.rule,
+            "key": finding.key,
             "text": finding.text,
             "advice": finding.advice,
             "seconds": seconds(finding.at),
-            "evidence": requests.collect::<Vec<_>>(),
+            "time": report.clock.whole(finding.at),
+            "evidence": finding.evidence.iter().map(evidence).collect::<Vec<_>>(),
         })
-    });
-    json!({ "session": facts, "findings": findings.collect::<Vec<_>>() })
+    };
+    let faults = report.drawn.iter().map(|fault| json!({ "id": fault.id, "text": fault.text }));
+    json!({
+        "session": report.facts,
+        "findings": report.mistakes().map(finding).collect::<Vec<_>>(),
+        "questions": report.questions().map(finding).collect::<Vec<_>>(),
+        "not_judged": report.why_not_judged(),
+        "faults": faults.collect::<Vec<_>>(),
+    })
 }
 
-/// One test case for each rule.
-fn junit(facts: &str, findings: &[Finding]) -> String {
-    let of = |rule: &str| findings.iter().filter(|finding| finding.rule == rule).collect::<Vec<_>>();
-    let failures = RULES.iter().filter(|rule| !of(rule).is_empty()).count();
-    let counts = format!("tests=\"{}\" failures=\"{failures}\" errors=\"0\"", RULES.len());
+/// One test case for each rule. A rule with questions only counts as skipped.
+fn junit(report: &Report) -> String {
+    let failures =
+        RULES.iter().filter(|rule| report.mistakes().any(|finding| finding.rule == **rule)).count();
+    let errors = report.why_not_judged().map_or(0, |_| RULES.len());
+    let counts = format!("tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\"", RULES.len());
     let mut xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n<testsuite name=\"jepsen-like serve: {}\" {counts}>\n",
-        escaped(facts)
+        escaped(&report.facts)
     );
     for rule in RULES {
-        let found = of(rule);
-        xml.push_str(&format!("<testcase classname=\"jepsen-like.serve\" name=\"{rule}\">"));
-        if let Some(first) = found.first() {
-            let texts: Vec<String> =
-                found.iter().map(|one| format!("{}\n{}", one.text, one.advice)).collect();
-            let (message, texts) = (escaped(&first.text), escaped(&texts.join("\n\n")));
-            xml.push_str(&format!("<failure message=\"{message}\">{texts}</failure>"));
+        let found: Vec<&Finding> = report.findings.iter().filter(|finding| finding.rule == rule).collect();
+        xml += &format!("<testcase classname=\"jepsen-like.serve\" name=\"{rule}\">");
+        if let Some(why) = report.why_not_judged() {
+            xml += &format!("<error message=\"not judged: {why}\"/>");
+        } else if let Some(first) = found.first() {
+            let tag = if first.level == Level::Mistake { "failure" } else { "skipped" };
+            let texts: Vec<String> = found.iter().map(|one| report.describe(one)).collect();
+            xml += &format!(
+                "<{tag} message=\"{}\">{}</{tag}>",
+                escaped(&first.text),
+                escaped(&texts.join("\n"))
+            );
         }
-        xml.push_str("</testcase>\n");
+        xml += "</testcase>\n";
     }
-    xml.push_str("</testsuite>\n</testsuites>\n");
-    xml
+    xml + "</testsuite>\n</testsuites>\n"
 }
 
 /// Faults, requests, watches and renewals in the order of their times.
-fn list(record: &Record) -> String {
-    let from = |connection: usize| {
-        let connection = &record.connections[connection];
-        format!("c{} m{}", connection.client, connection.member + 1)
-    };
+fn list(Report { record, clock, .. }: &Report) -> String {
+    let from = |connection: usize| &record.clients[record.owner(connection)].name;
     let calls = record.calls.iter().map(|call| {
-        let text = format!("c{} m{}  {}: {}", call.client, call.member + 1, call.text, call.outcome());
-        (call.at, text)
+        let member = call.member.map_or(String::new(), |member| format!(" to m{}", member + 1));
+        let caller = call.caller.as_ref().map_or(String::new(), |caller| format!(" at {caller}"));
+        let client = &record.clients[call.client].name;
+        (call.at, format!("{client}{caller}{member}  {}: {}", call.text, call.outcome()))
     });
     let watches = record.watches.iter().map(|watch| {
         let keys = span_text(&watch.span.key, &watch.span.end);
-        (watch.at, format!("{}  watch {keys}: {}", from(watch.connection), watch.outcome()))
+        let first = watch.first().map_or(String::new(), |first| format!(" from revision {first}"));
+        (watch.at, format!("{}  watch {keys}{first}: {}", from(watch.connection), watch.outcome()))
     });
     let renewals = record.renewals.iter().map(|renewal| {
         let outcome = renewal.told.map_or_else(|| "no answer".to_owned(), |(_, ttl)| format!("TTL {ttl} s"));
@@ -98,33 +195,35 @@ fn list(record: &Record) -> String {
         record.faults.iter().map(|fault| (fault.at, format!("FAULT  {}: {}", fault.fault, fault.text)));
     let mut lines: Vec<(u64, String)> = calls.chain(watches).chain(renewals).chain(faults).collect();
     lines.sort_by_key(|(at, _)| *at);
-    lines.iter().map(|(at, text)| format!("{:>10.3}  {text}\n", *at as f64 / 1e6)).collect()
+    lines
+        .iter()
+        .map(|(at, text)| format!("{:>10.3}  {}  {text}\n", *at as f64 / 1e6, clock.of_day(*at)))
+        .collect()
 }
 
-fn summary(facts: &str, findings: &[Finding], record: &Record) -> String {
-    let mut text = format!("{facts}\n");
-    let mut line = |line: String| writeln!(text, "{line}").expect("writing to a String cannot fail");
+fn summary(report: &Report) -> String {
+    let Record { calls, watches, faults: injected, .. } = &report.record;
     let mut faults: BTreeMap<&str, usize> = BTreeMap::new();
-    for fault in &record.faults {
+    for fault in injected {
         *faults.entry(fault.fault).or_default() += 1;
     }
     let faults: Vec<String> = faults.iter().map(|(fault, count)| format!("{count} {fault}")).collect();
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
-    line(format!("{} requests, {} watches; faults: {faults}", record.calls.len(), record.watches.len()));
-    if findings.is_empty() {
-        line("no mistake found".to_owned());
+    let mut text =
+        format!("{}\n{} requests, {} watches; faults: {faults}\n", report.facts, calls.len(), watches.len());
+    text.extend(report.remarks().into_iter().map(|remark| remark + "\n"));
+    if let Some(why) = report.why_not_judged() {
+        text += &format!("not judged: {why}\n");
+    } else if report.mistakes().next().is_none() {
+        text += "no mistake found\n";
     }
-    for rule in RULES {
-        let found: Vec<&Finding> = findings.iter().filter(|finding| finding.rule == rule).collect();
-        for finding in found.iter().take(SHOWN_MAX) {
-            line(format!("\nMISTAKE  {rule}: {}", finding.text));
-            for one in &finding.evidence {
-                line(format!("  {:>8.3} s  {}", one.at as f64 / 1e6, one.text));
-            }
-            line(format!("  {}", finding.advice));
-        }
+    for (level, rule) in
+        [Level::Mistake, Level::Question].into_iter().flat_map(|level| RULES.map(|rule| (level, rule)))
+    {
+        let found: Vec<&Finding> = report.of_level(level).filter(|finding| finding.rule == rule).collect();
+        text.extend(found.iter().take(SHOWN_MAX).map(|finding| format!("\n{}", report.describe(finding))));
         if found.len() > SHOWN_MAX {
-            line(format!("\n{} more of {rule} are in the report", found.len() - SHOWN_MAX));
+            text += &format!("\n{} more of {rule} are in the report\n", found.len() - SHOWN_MAX);
         }
     }
     text
@@ -132,22 +231,31 @@ fn summary(facts: &str, findings: &[Finding], record: &Record) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::checkers::Evidence;
     use super::*;
 
     #[test]
     fn text_of_the_application_stays_text() {
+        let mut record = Record::default();
+        let (client, caller) = (record.client("<script>".to_owned()), Some("<script>".to_owned()));
+        let watch =
+            detcd_mistakes::record::Watch::new(record.connected(client), 0, None, &Default::default());
+        record.watches.push(watch);
         let finding = Finding {
             rule: RULES[0],
+            level: Level::Question,
+            key: "<script>'$(x)".to_owned(),
             at: 1,
             text: "put <script> = \"a&b\"\u{1}".to_owned(),
             advice: "",
-            evidence: vec![Evidence { at: 1, text: "<script>".to_owned() }],
+            evidence: vec![Evidence { at: 1, client, caller, text: "<script>".to_owned() }],
+            repeats: 0,
         };
-        let findings = [finding];
-        let (xml, html) = (junit("seed 1", &findings), page("seed 1", &findings, &Record::default()));
+        let (facts, clock, findings) = ("<script>".to_owned(), Clock::now(), vec![finding]);
+        let report = Report { facts, record, clock, findings, allowed: 0, unread: 0, drawn: Vec::new() };
+        let (xml, html) = (junit(&report), page(&report));
         assert!(xml.contains("message=\"put &lt;script&gt; = &quot;a&amp;b&quot;\u{fffd}\""), "{xml}");
-        assert!(!html.contains("<script>"), "{html}");
-        assert_eq!(json("seed 1", &findings)["findings"][0]["rule"], RULES[0]);
+        assert!(!html.contains("<script>") && !xml.contains("<script>"), "{html}");
+        assert!(summary(&report).contains(r"--allow 'write-after-lost-lock:<script>'\''$(x)'"));
+        assert_eq!(json(&report)["questions"][0]["rule"], RULES[0]);
     }
 }

@@ -1,14 +1,17 @@
 //! State that the proxies of a session share: the record, the faults, and the members.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use detcd_mistakes::messages::KnownRequest;
+use detcd_mistakes::record::{Answer, Call, Delivered, Injected, Record, Request, Time};
 use tokio::sync::watch;
 
+use super::clock::Clock;
 use super::faults::{Fault, Faults};
 use super::members::Members;
-use super::record::{Answer, Call, Delivered, Injected, Record, Request, Time};
 use crate::util::Locked as _;
 
 /// The longest wait for a lease to expire. One that lasts longer is renewed by another client.
@@ -17,7 +20,9 @@ const END_TIMEOUT: Duration = Duration::from_secs(60);
 const MARGIN: Duration = Duration::from_millis(1_300);
 
 pub struct Session {
-    members: OnceLock<(Instant, Members)>,
+    members: OnceLock<(Instant, Clock, Members)>,
+    /// The number of requests about keys that the record lacks.
+    unread: AtomicUsize,
     record: Mutex<Record>,
     faults: Mutex<Faults>,
     /// Leases whose renewals are held back.
@@ -28,6 +33,7 @@ impl Session {
     pub fn new(faults: Faults) -> Arc<Session> {
         Arc::new(Session {
             members: OnceLock::new(),
+            unread: AtomicUsize::new(0),
             record: Mutex::new(Record::default()),
             faults: Mutex::new(faults),
             unrenewed: watch::Sender::new(BTreeSet::new()),
@@ -36,16 +42,32 @@ impl Session {
 
     /// Lets the proxies accept connections.
     pub fn begin(&self, members: Members) {
-        self.members.set((Instant::now(), members)).ok().expect("a session begins once");
+        self.members.set((Instant::now(), Clock::now(), members)).ok().expect("a session begins once");
     }
 
     /// The members, once they are ready.
     pub fn members(&self) -> Option<&Members> {
-        self.members.get().map(|(_, members)| members)
+        self.members.get().map(|(.., members)| members)
+    }
+
+    pub fn clock(&self) -> Clock {
+        self.members.get().map_or_else(Clock::now, |(_, clock, _)| *clock)
+    }
+
+    /// Notes requests that pass without a record.
+    pub fn passed_unread(&self, client: usize, requests: usize) {
+        if requests > 0 {
+            self.record().clients[client].is_partly_unread = true;
+            self.unread.fetch_add(requests, Ordering::Relaxed);
+        }
+    }
+
+    pub fn unread(&self) -> usize {
+        self.unread.load(Ordering::Relaxed)
     }
 
     pub fn now(&self) -> Time {
-        self.members.get().map_or(0, |(begin, _)| begin.elapsed().as_micros() as Time)
+        self.members.get().map_or(0, |(begin, ..)| begin.elapsed().as_micros() as Time)
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
@@ -57,10 +79,25 @@ impl Session {
     }
 
     /// Notes a request and returns its number.
-    pub fn called(&self, client: usize, member: usize, request: Request, text: String) -> usize {
-        let at = self.now();
+    pub fn called(
+        &self,
+        client: usize,
+        member: usize,
+        asked: &KnownRequest,
+        caller: Option<String>,
+    ) -> usize {
+        let (at, request, text) = (self.now(), asked.request(), asked.text());
         let mut record = self.record();
-        record.calls.push(Call { client, member, at, request, text, answer: None, told: None });
+        record.calls.push(Call {
+            client,
+            member: Some(member),
+            at,
+            request,
+            text,
+            caller,
+            answer: None,
+            told: None,
+        });
         record.calls.len() - 1
     }
 

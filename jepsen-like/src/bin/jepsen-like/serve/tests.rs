@@ -3,17 +3,20 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use clap::Parser;
+use detcd_mistakes::record::Record;
+use detcd_mistakes::{Answers, check};
 use detcd_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::checkers::check;
 use super::faults::{Fault, Faults};
 use super::members::Members;
-use super::record::Record;
+use super::once::code;
+use super::results::Report;
 use super::session::Session;
-use super::{ServeArgs, code, proxy, remove_earlier};
+use super::{ServeArgs, proxy, remove_earlier};
 use crate::diff::tests::fake::{self, Bug};
 use crate::etcd::{Address, Connection, Metadata, encoded, http_get, path};
+use crate::run::links::ANY_PORT;
 
 #[derive(Parser)]
 struct Cli {
@@ -32,17 +35,30 @@ fn the_command_keeps_its_own_options() {
 }
 
 #[test]
+fn seeds_need_a_command_and_ids_a_seed() {
+    let parse = |line: &str| Cli::try_parse_from(line.split(' ')).map(|cli| cli.serve);
+    assert_eq!(parse("serve --seeds 5 -- true").unwrap().seeds, Some(0..5));
+    assert_eq!(parse("serve --seeds 5..7 --jobs 1 -- true").unwrap().seeds, Some(5..7));
+    assert_eq!(parse("serve --seed 1 --only-faults 0A1b2c3d,").unwrap().only_faults.unwrap().0, ["0a1b2c3d"]);
+    let wrong =
+        ["--seeds 5", "--seeds 0 -- true", "--seeds 2 --seed 1 -- true", "--jobs 2", "--only-faults none"];
+    for flags in wrong.into_iter().chain(["--seed 1 --only-faults slow", "--allow typo:key"]) {
+        assert!(parse(&format!("serve {flags}")).is_err(), "{flags}");
+    }
+}
+
+#[test]
 fn a_mistake_and_a_failed_command_have_different_codes() {
     let (good, bad) = (ExitStatus::from_raw(0), ExitStatus::from_raw(1 << 8));
-    let codes =
-        [code(0, None), code(0, Some(good)), code(0, Some(bad)), code(2, Some(bad)), code(2, Some(good))];
-    assert_eq!(codes, [0, 0, 3, 1, 1]);
+    let codes = [(0, None), (0, Some(good)), (0, Some(bad)), (2, Some(bad)), (2, Some(good))];
+    assert_eq!(codes.map(|(mistakes, status)| code(mistakes, false, status)), [0, 0, 3, 1, 1]);
+    assert_eq!([None, Some(good), Some(bad)].map(|status| code(0, true, status)), [2; 3]);
 }
 
 /// A proxy before a server.
 async fn proxied(server: Address, faults: Faults) -> (Address, Arc<Session>) {
     let session = Session::new(faults);
-    let port = proxy::open(session.clone(), 0).await.unwrap();
+    let port = proxy::open(session.clone(), 0, ANY_PORT).await.unwrap();
     session.begin(Members::at(vec![server]));
     (Address::new(format!("127.0.0.1:{port}"), None), session)
 }
@@ -78,25 +94,30 @@ async fn the_same_seed_and_requests_meet_the_same_faults() {
     let applied = record.calls.iter().filter(|call| call.applied().is_some()).count();
     assert_eq!(applied, 100 - count("etcdserver: too many requests"));
     assert!(check(&record).is_empty());
+    // One process has made all connections.
+    assert_eq!((record.connections.len(), record.clients.len()), (100, 1));
+    assert!(record.clients[0].name.contains("(pid "), "{:?}", record.clients);
 }
 
 #[tokio::test]
-async fn http_1_passes_unread() {
+async fn the_gateway_passes_unread_and_is_not_judged() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Address::new(listener.local_addr().unwrap().to_string(), None);
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.unwrap();
         let mut request = [0; 14];
         socket.read_exact(&mut request).await.unwrap();
-        assert_eq!(&request, b"GET /health HT");
+        assert_eq!(&request, b"GET /v3/kv HTT");
         socket.write_all(b"HTTP/1.0 200 OK\r\n\r\nhealthy").await.unwrap();
         // Unread bytes would make the system reset the connection.
         socket.shutdown().await.unwrap();
         socket.read_to_end(&mut Vec::new()).await.ok();
     });
     let (address, session) = proxied(server, Faults::new(7, Vec::new())).await;
-    assert!(http_get(&address, "/health").await.unwrap().ends_with("healthy"));
-    assert!(session.record().calls.is_empty());
+    let why = || Report::new(String::new(), &session, 0, &Answers::default()).why_not_judged().unwrap();
+    assert!(why().starts_with("no request arrived."), "{}", why());
+    assert!(http_get(&address, "/v3/kv").await.unwrap().ends_with("healthy"));
+    assert!(why().contains("JSON gateway"), "{}", why());
 }
 
 #[test]

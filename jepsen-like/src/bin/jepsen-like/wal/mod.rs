@@ -43,7 +43,8 @@ fn entries(wal: &Path) -> Result<BTreeMap<u64, Entry>, String> {
     let mut entries = BTreeMap::new();
     for file in files {
         let bytes = std::fs::read(&file).map_err(at_path(&file))?;
-        for entry in segment::entries(&bytes) {
+        let damaged = |offset| format!("{} is damaged at byte {offset}", file.display());
+        for entry in segment::entries(&bytes).map_err(damaged)? {
             entries.split_off(&entry.index);
             entries.insert(entry.index, entry);
         }

@@ -8,29 +8,35 @@ static CASTAGNOLI: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 const ENTRY: i64 = 2;
 const CRC: i64 = 4;
 
-/// The entries up to the end or to the first torn record, which a killed member can leave.
-pub fn entries(mut bytes: &[u8]) -> Vec<Entry> {
-    let mut entries = Vec::new();
-    let mut sum = 0;
+/// The last of the types of records.
+const TYPE_MAX: i64 = 5;
+
+/// The entries up to the end or to the first torn record, which a killed member can leave. A damaged record is an error, with
+/// its offset: the entries behind it are unknown.
+pub fn entries(file: &[u8]) -> Result<Vec<Entry>, usize> {
+    let (mut entries, mut bytes, mut sum) = (Vec::new(), file, 0);
     while let Some((record, rest)) = record(bytes) {
-        bytes = rest;
-        if record.r#type == CRC {
-            sum = record.crc;
-            continue;
-        }
         let data = record.data.unwrap_or_default();
-        sum = extend_crc(sum, &data);
-        if sum != record.crc {
+        sum = if record.r#type == CRC { record.crc } else { extend_crc(sum, &data) };
+        // The part of a torn record that was not written is still zero.
+        if sum != record.crc && data.ends_with(&[0]) {
             break;
         }
-        if record.r#type == ENTRY {
-            match Entry::decode(data) {
-                Ok(entry) => entries.push(entry),
-                Err(_) => break,
-            }
+        let offset = file.len() - bytes.len();
+        if sum != record.crc || !(1..=TYPE_MAX).contains(&record.r#type) {
+            return Err(offset);
         }
+        if record.r#type == ENTRY {
+            entries.push(Entry::decode(data).map_err(|_| offset)?);
+        }
+        bytes = rest;
     }
-    entries
+    let is_record = |at: usize| {
+        record(&file[at..]).is_some_and(|(it, _)| it.crc != 0 && (1..=TYPE_MAX).contains(&it.r#type))
+    };
+    let offset = file.len() - bytes.len();
+    // Records begin at multiples of 8.
+    if ((offset + 1).next_multiple_of(8)..file.len()).step_by(8).any(is_record) { Err(offset) } else { Ok(entries) }
 }
 
 fn record(bytes: &[u8]) -> Option<(Record, &[u8])> {
@@ -81,16 +87,25 @@ mod tests {
 
     #[test]
     fn a_torn_record_ends_the_segment() {
-        let indices = |bytes: &[u8]| entries(bytes).iter().map(|entry| entry.index).collect::<Vec<_>>();
+        let indices =
+            |bytes: &[u8]| entries(bytes).unwrap().iter().map(|entry| entry.index).collect::<Vec<_>>();
         let mut whole = file(1..4);
         assert_eq!(indices(&whole), [1, 2, 3]);
         assert_eq!(indices(&whole[..whole.len() - 40]), [1, 2]);
         whole.extend([0; 64]);
         assert_eq!(indices(&whole), [1, 2, 3]);
-        // A flipped bit in the second entry's data.
-        let second = file(1..2).len() + 8 + 8;
-        whole[second] ^= 1;
-        assert_eq!(indices(&whole), [1]);
         assert!(indices(&[]).is_empty());
+    }
+
+    #[test]
+    fn no_flipped_bit_hides_the_entries_behind_it() {
+        let whole = file(1..4);
+        for bit in 0..8 * file(1..3).len() {
+            let mut damaged = whole.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            // A missing entry before the last one is noticed when the logs are merged.
+            let last = entries(&damaged).map(|entries| entries.last().map(|entry| entry.index));
+            assert!(last.is_err() || last == Ok(Some(3)), "bit {bit}: {last:?}");
+        }
     }
 }

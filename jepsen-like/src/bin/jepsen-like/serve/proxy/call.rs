@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use detcd_mistakes::messages::KnownRequest;
+use detcd_mistakes::record::{Delivered, Request};
 use http::{HeaderMap, Response, request, response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};
 
 use super::body::{Body, BoxError};
 use super::frames::Splitter;
-use super::{Client, failed, status};
+use super::{Client, caller, failed, status};
+use crate::serve::decode::decode;
 use crate::serve::faults::{Action, Fault};
-use crate::serve::messages::KnownRequest;
-use crate::serve::record::{Delivered, Request};
 
 const UNAVAILABLE: u32 = 14;
 const RESOURCE_EXHAUSTED: u32 = 8;
@@ -27,17 +28,20 @@ pub async fn serve(
 ) -> Result<Response<Body>, BoxError> {
     let method = head.uri.path().to_owned();
     // An unknown method may be a stream, so it passes unread. Every known method accepts an empty message.
-    if KnownRequest::decode(&method, Bytes::new()).is_none() {
+    if decode(&method, Bytes::new()).is_none() {
+        let is_gateway = ["/v3/", "/v3beta/"].iter().any(|start| method.starts_with(start));
+        client.session.passed_unread(client.owner, usize::from(is_gateway));
         return Ok(client.forward(head, Body::Unread(body)).await?.map(Body::Unread));
     }
     let whole = body.collect().await?.to_bytes();
     let payload = Splitter::first(&whole).and_then(|message| message.payload());
-    let Some(asked) = payload.and_then(|payload| KnownRequest::decode(&method, payload)) else {
+    let Some(asked) = payload.and_then(|payload| decode(&method, payload)) else {
+        client.session.passed_unread(client.owner, 1);
         let body = Body::of(vec![Frame::data(whole)]);
         return Ok(client.forward(head, body).await?.map(Body::Unread));
     };
     let (session, request) = (client.session.clone(), asked.request());
-    let call = session.called(client.owner, client.member, request.clone(), asked.text());
+    let call = session.called(client.owner, client.member, &asked, caller(&head));
     let action = session.faults().for_call(client.owner, &method, &request);
     match &action {
         Some(Action::Refuse) => {

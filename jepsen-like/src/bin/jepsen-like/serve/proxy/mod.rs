@@ -4,21 +4,25 @@
 mod body;
 mod call;
 mod frames;
+mod http1;
 mod renewals;
 mod stream;
 mod streamed;
 mod watch;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use detcd_authority::{LenientAuthority, PREFACE};
+use detcd_mistakes::record::shown;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Response, Uri, request};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
@@ -29,6 +33,7 @@ use self::watch::Watches;
 use super::faults::Fault;
 use super::session::Session;
 use crate::etcd::path;
+use crate::processes::{self, Socket};
 use crate::run::links::listen;
 
 const STREAM_WINDOW: u32 = 1 << 24;
@@ -40,8 +45,8 @@ const PREFACE_TRIES: u32 = 10_000;
 const RESET_STREAMS_MAX: usize = 10_000;
 
 /// Opens a port for a member. Connections are closed until the session begins.
-pub async fn open(session: Arc<Session>, member: usize) -> std::io::Result<u16> {
-    listen(move |stream, _, _| {
+pub async fn open(session: Arc<Session>, member: usize, at: SocketAddr) -> std::io::Result<u16> {
+    listen(at, move |stream| {
         tokio::spawn(serve(session.clone(), member, stream));
     })
     .await
@@ -51,7 +56,7 @@ pub async fn open(session: Arc<Session>, member: usize) -> std::io::Result<u16> 
 pub struct Client {
     /// The number of the connection.
     pub id: usize,
-    /// The number of the client, which may have other connections.
+    /// The number of its process, which may have other connections.
     pub owner: usize,
     pub member: usize,
     pub session: Arc<Session>,
@@ -65,13 +70,12 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
     // Without this, Nagle's algorithm would delay small messages.
     stream.set_nodelay(true).ok();
     upstream.set_nodelay(true).ok();
-    match is_http2(&stream).await {
-        Ok(true) => {}
-        Ok(false) => {
-            tokio::io::copy_bidirectional(&mut stream, &mut upstream).await.ok();
-            return;
-        }
-        Err(_) => return,
+    let Ok(is_http2) = is_http2(&stream).await else { return };
+    let process = process(&stream).await;
+    let owner = session.record().client(process);
+    if !is_http2 {
+        return http1::pass(&mut stream, &mut upstream, |requests| session.passed_unread(owner, requests))
+            .await;
     }
     // The HTTP/2 library owns the socket. A second handle lets a fault reset it.
     let Ok((stream, handle)) = duplicate(stream) else { return };
@@ -82,12 +86,7 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
         .handshake(TokioIo::new(upstream))
         .await;
     let Ok((requests, to_member)) = handshake else { return };
-    let now = session.now();
-    let (id, owner) = {
-        let mut record = session.record();
-        let id = record.connected(member, now);
-        (id, record.connections[id].client)
-    };
+    let id = session.record().connected(owner);
     let client =
         Arc::new(Client { id, owner, member, session: session.clone(), requests, reset: Notify::new() });
     let answering = client.clone();
@@ -112,6 +111,18 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
     };
     // The calls of the connection notice its end only after this.
     session.record().close(id, session.now(), is_broken);
+}
+
+/// The name of the process that has made a connection. Those of other machines, containers or users count as one.
+async fn process(stream: &TcpStream) -> String {
+    let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
+    let find = move || Some(processes::name(ends.and_then(|(from, to)| Socket::find(from, to))?.owner()?));
+    tokio::task::spawn_blocking(find).await.ok().flatten().unwrap_or_else(|| "an unknown process".to_owned())
+}
+
+/// The place in the application's code, from the metadata of a call.
+fn caller(head: &request::Parts) -> Option<String> {
+    head.headers.get("caller").map(|caller| shown(caller.as_bytes()))
 }
 
 /// Whether the client begins with HTTP/2's preface. The bytes stay unread.
@@ -143,10 +154,10 @@ fn duplicate(stream: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
 async fn answer(client: Arc<Client>, request: http::Request<Incoming>) -> Result<Response<Body>, BoxError> {
     let (head, body) = request.into_parts();
     match head.uri.path() {
-        path::WATCH => stream::serve(&client, Watches::new(&client), head, body).await,
+        path::WATCH => stream::serve(&client, Watches::new(&client, caller(&head)), head, body).await,
         path::LEASE_KEEP_ALIVE => stream::serve(&client, Renewals::new(&client), head, body).await,
         method @ (path::RANGE_STREAM | path::OBSERVE | path::SNAPSHOT) => {
-            stream::serve(&client, Streamed::new(&client, method), head, body).await
+            stream::serve(&client, Streamed::new(&client, method, caller(&head)), head, body).await
         }
         _ => call::serve(client, head, body).await,
     }
@@ -177,7 +188,8 @@ fn status(headers: &HeaderMap) -> (u32, String) {
     let text =
         |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let code = text("grpc-status").and_then(|code| code.parse().ok());
-    (code.unwrap_or(2), text("grpc-message").unwrap_or_default())
+    let message = text("grpc-message").unwrap_or_default();
+    (code.unwrap_or(2), percent_decode_str(&message).decode_utf8_lossy().into_owned())
 }
 
 /// The answer to a call that has failed.

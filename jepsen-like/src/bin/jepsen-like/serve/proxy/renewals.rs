@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use detcd_mistakes::record::{Renewal, RenewalStream};
 use detcd_proto::etcdserverpb as pb;
 
 use super::Client;
@@ -9,7 +10,6 @@ use super::body::Sender;
 use super::frames::Message;
 use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
-use crate::serve::record::{Renewal, RenewalStream};
 
 pub struct Renewals {
     client: Arc<Client>,

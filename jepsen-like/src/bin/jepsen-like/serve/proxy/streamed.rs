@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use detcd_mistakes::messages::KnownRequest;
+use detcd_mistakes::record::{Answer, Delivered};
 use detcd_proto::etcdserverpb as pb;
 
 use super::Client;
@@ -9,28 +11,28 @@ use super::body::Sender;
 use super::frames::Message;
 use super::stream::{Conversation, send};
 use crate::etcd::path;
-use crate::serve::messages::KnownRequest;
-use crate::serve::record::{Answer, Delivered};
+use crate::serve::decode::decode;
 
 pub struct Streamed {
     client: Arc<Client>,
     method: String,
+    caller: Option<String>,
     /// The call in the record, once its request is known.
     call: OnceLock<usize>,
 }
 
 impl Streamed {
-    pub fn new(client: &Arc<Client>, method: &str) -> Streamed {
-        Streamed { client: client.clone(), method: method.to_owned(), call: OnceLock::new() }
+    pub fn new(client: &Arc<Client>, method: &str, caller: Option<String>) -> Streamed {
+        Streamed { client: client.clone(), method: method.to_owned(), caller, call: OnceLock::new() }
     }
 }
 
 impl Conversation for Streamed {
     async fn asked(self: &Arc<Self>, message: Message, to_member: &Sender) {
-        let asked = message.payload().and_then(|payload| KnownRequest::decode(&self.method, payload));
+        let asked = message.payload().and_then(|payload| decode(&self.method, payload));
         if let Some(asked) = asked {
             let Client { owner, member, session, .. } = &*self.client;
-            self.call.get_or_init(|| session.called(*owner, *member, asked.request(), asked.text()));
+            self.call.get_or_init(|| session.called(*owner, *member, &asked, self.caller.clone()));
         }
         send(message, to_member).await;
     }

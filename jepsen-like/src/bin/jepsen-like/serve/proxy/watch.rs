@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use detcd_mistakes::messages::span;
+use detcd_mistakes::record::{Watch, WatchEnd, shown};
 use detcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::sync::mpsc::WeakSender;
 
@@ -15,8 +17,6 @@ use super::body::{Item, Sender};
 use super::frames::Message;
 use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
-use crate::serve::messages::span;
-use crate::serve::record::{Watch, WatchEnd, shown};
 use crate::util::Locked as _;
 
 /// How often, and how many times, the proxy looks for a later revision.
@@ -25,6 +25,8 @@ const LATER_TRIES: u32 = 20;
 
 pub struct Watches {
     client: Arc<Client>,
+    /// The place in the application that has opened the stream.
+    caller: Option<String>,
     state: Mutex<State>,
 }
 
@@ -65,12 +67,21 @@ impl Conversation for Watches {
         let request = message.decode().and_then(|request: pb::WatchRequest| request.request_union);
         match request {
             Some(RequestUnion::CreateRequest(create)) => {
-                let fault = self.client.session.faults().for_watch(&span(&create.key, &create.range_end));
-                let watch = self.created(&create);
-                let mut state = self.state();
-                state.to_member = Some(to_member.downgrade());
-                state.all.push(watch);
-                state.pending.push_back(Open { watch, events: 0, fault, held: None, is_over: false });
+                let (session, span) = (&self.client.session, span(&create.key, &create.range_end));
+                let (fault, watch) = (session.faults().for_watch(&span), self.created(&create));
+                {
+                    let mut state = self.state();
+                    state.to_member = Some(to_member.downgrade());
+                    state.all.push(watch);
+                    state.pending.push_back(Open { watch, events: 0, fault, held: None, is_over: false });
+                }
+                let delay = (create.start_revision == 0).then(|| session.faults().for_watch_start(&span));
+                if let Some(delay) = delay.flatten() {
+                    let text =
+                        format!("the watch of {} began {:.1} s late", shown(&span.key), delay.as_secs_f64());
+                    session.inject(Fault::LateWatch, None, text);
+                    tokio::time::sleep(delay).await;
+                }
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
                 let watch = self.state().open.get(&cancel.watch_id).map(|open| open.watch);
@@ -112,8 +123,8 @@ impl Conversation for Watches {
 }
 
 impl Watches {
-    pub fn new(client: &Arc<Client>) -> Watches {
-        Watches { client: client.clone(), state: Mutex::default() }
+    pub fn new(client: &Arc<Client>, caller: Option<String>) -> Watches {
+        Watches { client: client.clone(), caller, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -124,16 +135,7 @@ impl Watches {
     fn created(&self, create: &pb::WatchCreateRequest) -> usize {
         let at = self.client.session.now();
         let mut record = self.client.session.record();
-        record.watches.push(Watch {
-            connection: self.client.id,
-            at,
-            span: span(&create.key, &create.range_end),
-            start: create.start_revision,
-            is_filtered: !create.filters.is_empty(),
-            created: None,
-            received: create.start_revision - 1,
-            end: None,
-        });
+        record.watches.push(Watch::new(self.client.id, at, self.caller.clone(), create));
         record.watches.len() - 1
     }
 
@@ -193,31 +195,9 @@ impl Watches {
             let is_meant = |id: i64| id == answer.watch_id || answer.watch_id < 0 && !answer.created;
             state.open.iter().filter(|(id, _)| is_meant(**id)).map(|(_, open)| open.watch).collect()
         };
-        let now = answer.header.map_or(0, |header| header.revision);
+        let at = self.client.session.now();
         for watch in watches {
-            {
-                let mut record = self.client.session.record();
-                let watch = &mut record.watches[watch];
-                if answer.created && watch.created.is_none() {
-                    watch.created = Some(now);
-                    if watch.start <= 0 {
-                        watch.received = now;
-                    }
-                } else if let Some(event) = answer.events.last() {
-                    watch.received = watch.received.max(revision(event));
-                } else if !answer.created && !answer.canceled {
-                    watch.received = watch.received.max(now);
-                }
-            }
-            if answer.canceled {
-                let end = match answer.compact_revision {
-                    // The member refused to create the watch.
-                    0 if answer.created => WatchEnd::Closed,
-                    0 => WatchEnd::Broken(answer.cancel_reason.clone()),
-                    compacted => WatchEnd::Compacted(compacted),
-                };
-                self.end(watch, end);
-            }
+            self.client.session.record().watches[watch].delivered(at, answer);
         }
     }
 

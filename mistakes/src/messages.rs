@@ -7,10 +7,9 @@ use detcd_proto::{
     mvccpb, v3electionpb as election, v3lockpb as lock,
 };
 
-use super::record::{Answer, Change, Edit, Pair, Put, Request, Span, Write, shown};
-use crate::etcd::path;
+use crate::record::{Answer, Change, Edit, Pair, Put, Request, Span, Write, shown};
 
-/// A unary request whose meaning the checkers know, or at least its name.
+/// A unary request whose meaning the rules know, or at least its name.
 #[derive(Clone, Debug)]
 pub enum KnownRequest {
     Range(pb::RangeRequest),
@@ -28,67 +27,11 @@ pub enum KnownRequest {
 }
 
 impl KnownRequest {
-    /// Reads a request. Returns `None` if the method is unknown or the message invalid.
-    pub fn decode(method: &str, bytes: Bytes) -> Option<KnownRequest> {
-        fn read<M: Message + Default>(
-            bytes: Bytes,
-            asked: impl Fn(M) -> KnownRequest,
-        ) -> Option<KnownRequest> {
-            M::decode(bytes).ok().map(asked)
-        }
-        fn other<M: Message + Default>(bytes: Bytes, text: impl Fn(M) -> String) -> Option<KnownRequest> {
-            M::decode(bytes).ok().map(|message| KnownRequest::Other(text(message)))
-        }
-        match method {
-            path::RANGE | path::RANGE_STREAM => read(bytes, KnownRequest::Range),
-            path::PUT => read(bytes, KnownRequest::Put),
-            path::DELETE_RANGE => read(bytes, KnownRequest::Delete),
-            path::TXN => read(bytes, KnownRequest::Txn),
-            path::COMPACT => {
-                other(bytes, |asked: pb::CompactionRequest| format!("compact {}", asked.revision))
-            }
-            path::LEASE_GRANT => read(bytes, KnownRequest::Grant),
-            path::LEASE_REVOKE => read(bytes, KnownRequest::Revoke),
-            path::LEASE_TIME_TO_LIVE => other(bytes, |asked: pb::LeaseTimeToLiveRequest| {
-                format!("time to live of lease {:x}", asked.id)
-            }),
-            path::LEASE_LEASES => other(bytes, |_: pb::LeaseLeasesRequest| "list leases".to_owned()),
-            path::LOCK => read(bytes, KnownRequest::Lock),
-            path::UNLOCK => read(bytes, KnownRequest::Unlock),
-            path::CAMPAIGN => read(bytes, KnownRequest::Campaign),
-            path::RESIGN => read(bytes, KnownRequest::Resign),
-            path::PROCLAIM => {
-                other(bytes, |asked: election::ProclaimRequest| format!("proclaim {}", shown(&asked.value)))
-            }
-            path::LEADER => {
-                other(bytes, |asked: election::LeaderRequest| format!("leader of {}", shown(&asked.name)))
-            }
-            path::OBSERVE => {
-                other(bytes, |asked: election::LeaderRequest| format!("observe {}", shown(&asked.name)))
-            }
-            path::STATUS => other(bytes, |_: pb::StatusRequest| "status".to_owned()),
-            path::ALARM => other(bytes, |asked: pb::AlarmRequest| match asked.action {
-                0 => "list alarms".to_owned(),
-                1 => "raise an alarm".to_owned(),
-                _ => "disarm alarms".to_owned(),
-            }),
-            path::DEFRAGMENT => other(bytes, |_: pb::DefragmentRequest| "defragment".to_owned()),
-            path::HASH => other(bytes, |_: pb::HashRequest| "hash".to_owned()),
-            path::HASH_KV => {
-                other(bytes, |asked: pb::HashKvRequest| format!("hash up to {}", asked.revision))
-            }
-            path::MOVE_LEADER => other(bytes, |asked: pb::MoveLeaderRequest| {
-                format!("move the leader to {:x}", asked.target_id)
-            }),
-            path::SNAPSHOT => other(bytes, |_: pb::SnapshotRequest| "snapshot".to_owned()),
-            _ => None,
-        }
-    }
-
     pub fn request(&self) -> Request {
         match self {
             KnownRequest::Range(range) => Request::Read {
                 span: span(&range.key, &range.range_end),
+                revision: range.revision,
                 is_complete: is_complete(range),
                 created_max: range.max_create_revision,
             },
@@ -199,7 +142,7 @@ fn is_complete(range: &pb::RangeRequest) -> bool {
         range.max_create_revision,
     ];
     // The first page of a long range has a limit. The next ones follow.
-    range.revision == 0 && !range.count_only && filters == [0; 4]
+    !range.count_only && filters == [0; 4]
 }
 
 fn put_edit(put: &pb::PutRequest) -> Edit {
@@ -240,6 +183,12 @@ fn add_txn(txn: &pb::TxnRequest, write: &mut Write) {
             }
     };
     write.absent.extend(txn.compare.iter().filter(is_absent).map(|one| one.key.clone()));
+    write.compared.extend(txn.compare.iter().map(|one| span(&one.key, &one.range_end)));
+    for op in &txn.failure {
+        if let Some(request_op::Request::RequestRange(range)) = &op.request {
+            write.reads.push(span(&range.key, &range.range_end));
+        }
+    }
     for op in &txn.success {
         match &op.request {
             Some(request_op::Request::RequestRange(range)) => {
@@ -335,7 +284,7 @@ mod tests {
             success: vec![op(RequestPut(put)), op(RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
-        let asked = KnownRequest::decode(path::TXN, txn.encode_to_vec().into()).unwrap();
+        let asked = KnownRequest::Txn(txn);
         let Request::Write(write) = asked.request() else { panic!("{asked:?}") };
         assert_eq!((write.is_guarded, write.absent, write.edits.len()), (true, vec![key.clone()], 2));
 
@@ -354,9 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn every_known_method_decodes_an_empty_message_and_streams_are_unknown() {
-        assert!(KnownRequest::decode(path::PUT, Bytes::new()).is_some());
-        assert!(KnownRequest::decode(path::WATCH, Bytes::new()).is_none());
+    fn ranges_are_named_as_people_do() {
         assert_eq!(span_text(&"a/".into(), &"a0".into()), "a/*");
         assert_eq!(span_text(&"a".into(), &"c".into()), "a up to c");
     }

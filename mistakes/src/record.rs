@@ -1,18 +1,12 @@
-//! The record of a session: each request, what the member answered, and what the application was told. The checkers read
+//! The record of a session: each request, what the member answered, and what the application was told. The rules read
 //! nothing else.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use detcd_proto::etcdserverpb as pb;
 
 /// Microseconds since the members were ready.
 pub type Time = u64;
 pub const SECOND: Time = 1_000_000;
-
-/// Connections that are opened within this time may belong to one client.
-const BURST: Time = SECOND / 50;
-/// A client replaces a broken connection within this time.
-const RECONNECT: Time = 3 * SECOND;
 
 /// A key, or the keys up to `end`, as etcd's requests have them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +60,8 @@ pub struct Write {
     /// Keys that must not exist.
     pub absent: Vec<Bytes>,
     pub edits: Vec<Edit>,
+    /// The keys of the comparisons.
+    pub compared: Vec<Span>,
     pub reads: Vec<Span>,
 }
 
@@ -73,7 +69,9 @@ pub struct Write {
 pub enum Request {
     Read {
         span: Span,
-        /// Whether it asks for the latest state, without filters.
+        /// The revision asked for, or 0 for the latest.
+        revision: i64,
+        /// Whether it asks for the pairs, without filters.
         is_complete: bool,
         /// The highest creation revision asked for, or 0.
         created_max: i64,
@@ -135,10 +133,13 @@ pub enum Delivered {
 #[derive(Clone, Debug)]
 pub struct Call {
     pub client: usize,
-    pub member: usize,
+    /// `None` if the client library chooses it later.
+    pub member: Option<usize>,
     pub at: Time,
     pub request: Request,
     pub text: String,
+    /// The place in the application's code.
+    pub caller: Option<String>,
     /// The member's answer, even if the application never got it.
     pub answer: Option<Answer>,
     /// The result that reached the application, with its time. `None` if the connection broke or the application gave up.
@@ -152,6 +153,20 @@ impl Call {
             (Some((at, Delivered::Answer)), Some(answer)) => Some((*at, answer)),
             _ => None,
         }
+    }
+
+    /// The revision of the state that the application has seen by this call.
+    pub fn seen(&self) -> Option<i64> {
+        let (_, answer) = self.received()?;
+        match self.request {
+            Request::Read { revision: past @ 1.., .. } => Some(past),
+            _ => Some(answer.revision),
+        }
+    }
+
+    /// The time of the result, or of the request if there is none.
+    pub fn ended(&self) -> Time {
+        self.told.as_ref().map_or(self.at, |(at, _)| *at)
     }
 
     /// The write and its changes, if it took effect.
@@ -196,6 +211,7 @@ pub enum WatchEnd {
 pub struct Watch {
     pub connection: usize,
     pub at: Time,
+    pub caller: Option<String>,
     pub span: Span,
     /// The first revision asked for; 0 for events from now on.
     pub start: i64,
@@ -209,6 +225,49 @@ pub struct Watch {
 }
 
 impl Watch {
+    pub fn new(
+        connection: usize,
+        at: Time,
+        caller: Option<String>,
+        create: &pb::WatchCreateRequest,
+    ) -> Watch {
+        Watch {
+            connection,
+            at,
+            caller,
+            span: Span { key: create.key.clone(), end: create.range_end.clone() },
+            start: create.start_revision,
+            is_filtered: !create.filters.is_empty(),
+            created: None,
+            received: create.start_revision - 1,
+            end: None,
+        }
+    }
+
+    /// Notes an answer that reaches the application.
+    pub fn delivered(&mut self, at: Time, answer: &pb::WatchResponse) {
+        let now = answer.header.map_or(0, |header| header.revision);
+        if answer.created && self.created.is_none() {
+            self.created = Some(now);
+            if self.start <= 0 {
+                self.received = now;
+            }
+        } else if let Some(event) = answer.events.last() {
+            self.received = self.received.max(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
+        } else if !answer.created && !answer.canceled {
+            self.received = self.received.max(now);
+        }
+        if answer.canceled {
+            let end = match answer.compact_revision {
+                // The member refused to create the watch.
+                0 if answer.created => WatchEnd::Closed,
+                0 => WatchEnd::Broken(answer.cancel_reason.clone()),
+                compacted => WatchEnd::Compacted(compacted),
+            };
+            self.end.get_or_insert((at, end));
+        }
+    }
+
     /// The outcome in words.
     pub fn outcome(&self) -> String {
         let received = self.received.max(0);
@@ -254,13 +313,19 @@ pub struct Injected {
     pub call: Option<usize>,
 }
 
+/// A process of the application, with all its threads and connections.
+#[derive(Clone, Debug, Default)]
+pub struct Client {
+    pub name: String,
+    /// Whether it made requests about keys that the record lacks.
+    pub is_partly_unread: bool,
+}
+
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub client: usize,
-    pub member: usize,
-    pub opened: Time,
-    /// The time of its end, and whether it was broken.
-    pub end: Option<(Time, bool)>,
+    /// `None` while it is open.
+    pub end: Option<Time>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -271,34 +336,33 @@ pub struct Record {
     pub streams: Vec<RenewalStream>,
     pub faults: Vec<Injected>,
     pub connections: Vec<Connection>,
+    pub clients: Vec<Client>,
+    /// The time at which the application had ended.
+    pub end: Time,
 }
 
 impl Record {
-    /// Notes a connection and returns its number. Some clients connect to all members at once, and again after a fault. Such
-    /// connections count as those of one client where only one is possible.
-    pub fn connected(&mut self, member: usize, at: Time) -> usize {
-        let is_near = |one: &&Connection| match one.end {
-            None => at < one.opened + BURST,
-            Some((end, is_broken)) => is_broken && one.member == member && at < end + RECONNECT,
-        };
-        let mut clients: BTreeSet<usize> =
-            self.connections.iter().filter(is_near).map(|one| one.client).collect();
-        // A client has one connection to each member.
-        for open in self.connections.iter().filter(|one| one.end.is_none() && one.member == member) {
-            clients.remove(&open.client);
-        }
-        let connection = self.connections.len();
-        let client = match clients.first() {
-            Some(client) if clients.len() == 1 => *client,
-            _ => connection,
-        };
-        self.connections.push(Connection { client, member, opened: at, end: None });
-        connection
+    /// Returns the number of the client of this name, which may be new.
+    pub fn client(&mut self, name: String) -> usize {
+        self.clients.iter().rposition(|known| known.name == name).unwrap_or_else(|| {
+            self.clients.push(Client { name, is_partly_unread: false });
+            self.clients.len() - 1
+        })
+    }
+
+    /// Notes a connection and returns its number.
+    pub fn connected(&mut self, client: usize) -> usize {
+        self.connections.push(Connection { client, end: None });
+        self.connections.len() - 1
+    }
+
+    pub fn owner(&self, connection: usize) -> usize {
+        self.connections[connection].client
     }
 
     /// Ends all streams of a connection. A stream that has ended keeps its first reason.
     pub fn close(&mut self, connection: usize, at: Time, is_broken: bool) {
-        self.connections[connection].end = Some((at, is_broken));
+        self.connections[connection].end = Some(at);
         for watch in self.watches.iter_mut().filter(|watch| watch.connection == connection) {
             let end =
                 if is_broken { WatchEnd::Broken("connection reset".to_owned()) } else { WatchEnd::Closed };
@@ -311,28 +375,17 @@ impl Record {
 
     /// Notes the answer to the oldest open renewal of a lease.
     pub fn renewed(&mut self, stream: usize, lease: i64, at: Time, ttl: i64) {
-        let mut renewals = self.renewals.iter_mut();
-        let open = renewals.find(|one| one.stream == stream && one.lease == lease && one.told.is_none());
+        let own = self.renewals.iter_mut().rev().filter(|one| one.stream == stream && one.lease == lease);
+        let open = own.take_while(|one| one.told.is_none()).last();
         if let Some(renewal) = open {
             renewal.told = Some((at, ttl));
         }
     }
 
-    /// The time at which the client of a connection closed its last one. After a broken one it may have come back unnoticed.
-    /// A client has the number of its first connection.
-    pub fn left(&self, connection: usize) -> Option<Time> {
-        let client = self.connections.get(connection)?.client;
-        let mut last = None;
-        for one in self.connections.iter().filter(|one| one.client == client) {
-            last = last.max(Some(one.end?));
-        }
-        last.filter(|(_, is_broken)| !is_broken).map(|(at, _)| at)
-    }
-
-    /// The last time at which the application asked for anything except a renewal.
-    pub fn last_request(&self) -> Time {
-        let calls = self.calls.iter().map(|call| call.at);
-        calls.chain(self.watches.iter().map(|watch| watch.at)).max().unwrap_or(0)
+    /// The last time at which the client had a connection.
+    pub fn present_until(&self, client: usize) -> Time {
+        let own = self.connections.iter().filter(|one| one.client == client);
+        own.map(|one| one.end.unwrap_or(self.end)).max().unwrap_or(self.end)
     }
 }
 
@@ -353,24 +406,6 @@ pub fn shown(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn connections_that_are_opened_together_are_of_one_client() {
-        let mut record = Record::default();
-        let mut client = |member, at| {
-            let connection = record.connected(member, at);
-            record.connections[connection].client
-        };
-        assert_eq!([client(0, 10), client(1, 20), client(2, 900)], [0, 0, 0]);
-        // Two clients at once cannot be told apart.
-        assert_eq!([client(0, SECOND), client(0, SECOND), client(1, SECOND)], [3, 4, 5]);
-        record.close(1, 2 * SECOND, true);
-        let again = record.connected(1, 3 * SECOND);
-        assert_eq!(record.connections[again].client, 0);
-        record.close(2, 4 * SECOND, false);
-        let other = record.connected(2, 5 * SECOND);
-        assert_eq!(record.connections[other].client, other);
-    }
 
     #[test]
     fn spans_are_etcds() {

@@ -1,15 +1,17 @@
 //! Finds leases that the application let expire while it still needed their keys.
 //!
 //! A lease that is never renewed is a time limit, which is a common use, even if the application revokes it in the end.
-//! So the application must have shown that it counts on the lease: it renewed it.
+//! So the process must have shown that it counts on the lease: it renewed it. Even then it may have given the keys up, or
+//! come back later. The mistake is certain if it goes on to renew a lease that has ended.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::lifetime::Lifetime;
-use super::{Evidence, Finding, request, seconds};
-use crate::serve::record::{Record, Request, SECOND, Time, Write, shown};
+use super::{Rule, event, request, seconds};
+use crate::record::{Record, Request, SECOND, Time, Write, shown};
+use crate::{Finding, Level};
 
 pub const RULE: &str = "lease-ran-out";
 const ADVICE: &str = "Renew the lease every third of its TTL, and watch for the end of the renewals: a broken \
@@ -18,41 +20,58 @@ const ADVICE: &str = "Renew the lease every third of its TTL, and watch for the 
 /// An application has this long to notice the end and to write its keys again.
 const GRACE: Time = 4 * SECOND;
 
+/// So many renewals of a lease that has ended, over this time, show that the process ignores the answers.
+const IGNORED: usize = 3;
+const IGNORED_FOR: Time = 2 * SECOND;
+
 pub fn check(record: &Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Finding> {
-    let last_request = record.last_request();
     let mut findings = Vec::new();
     for (lease, lifetime) in lifetimes {
         let end = lifetime.end;
-        // A client that has left needs its keys no more.
-        let last = left(record, *lease).map_or(last_request, |left| left.min(last_request));
+        if lifetime.revoked.is_some_and(|revoked| revoked <= end) {
+            continue;
+        }
+        let Some((client, at, reason)) = reason(record, *lease, lifetime) else { continue };
+        let own = record.renewals.iter().filter(|one| one.lease == *lease);
+        let refusals: Vec<Time> =
+            own.filter_map(|one| one.told.filter(|(_, ttl)| *ttl <= 0)).map(|it| it.0).collect();
+        let is_ignored =
+            refusals.len() >= IGNORED && refusals[refusals.len() - 1] >= refusals[0] + IGNORED_FOR;
+        // A process that has left needs its keys no more.
+        let last = record.present_until(client);
         let noticed = lifetime.told_ended.map_or(end, |told| told.max(end));
-        let noticed = noticed.max(last_grant(record, lifetime.grant, end));
-        if lifetime.revoked.is_some_and(|revoked| revoked <= end) || noticed + GRACE > last {
+        let next_grant = last_grant(record, lifetime.grant, end);
+        if !is_ignored && noticed.max(next_grant) + GRACE > last {
             continue;
         }
         let Some((call, key)) = lost_key(record, *lease, end) else { continue };
-        let Some(proof) = proof(record, *lease, lifetime) else { continue };
+        // With another lease, the process may have written a key of another name.
+        let (level, verdict) = if is_ignored && next_grant == 0 {
+            (
+                Level::Mistake,
+                format!(
+                    "It renewed the lease {} more times, though each answer had TTL 0.",
+                    refusals.len() - 1
+                ),
+            )
+        } else {
+            (Level::Question, "Can it do without the key?".to_owned())
+        };
         let text = format!(
-            "Lease {lease:x} of {} s ended at {}, and {} with it. The application went on for {} without it. {}",
+            "Lease {lease:x} of {} s ended, and {} with it. The process went on for {} without the key. {verdict}",
             lifetime.ttl,
-            seconds(end),
             shown(&key),
-            seconds(last - end),
-            proof.text
+            seconds(last.saturating_sub(end)),
         );
-        let ended = Evidence { at: end, text: format!("lease {lease:x} is over, by the last answer") };
-        let mut evidence =
-            vec![request(record, lifetime.grant), request(record, call), ended, proof.evidence];
-        evidence.sort_by_key(|one| one.at);
-        findings.push(Finding { rule: RULE, at: end, text, advice: ADVICE, evidence });
+        let evidence = vec![
+            request(&record.calls[lifetime.grant]),
+            request(&record.calls[call]),
+            event(end, client, format!("lease {lease:x} is over, by the last answer")),
+            event(at, client, reason.to_owned()),
+        ];
+        findings.push(Rule(RULE, ADVICE).found(level, &key, end, text, evidence));
     }
     findings
-}
-
-/// The time at which the client that renewed the lease had left.
-fn left(record: &Record, lease: i64) -> Option<Time> {
-    let renewal = record.renewals.iter().rfind(|one| one.lease == lease)?;
-    record.left(record.streams.get(renewal.stream)?.connection)
 }
 
 /// The last time after `end` at which the client asked for another lease. Faults may have delayed what it does next.
@@ -88,29 +107,20 @@ fn lost_key(record: &Record, lease: i64, end: Time) -> Option<(usize, Bytes)> {
     })
 }
 
-struct Proof {
-    text: String,
-    evidence: Evidence,
-}
-
-/// The proof that the application counted on the lease.
-fn proof(record: &Record, lease: i64, lifetime: &Lifetime) -> Option<Proof> {
+/// The process that renewed the lease, and when and why its renewals failed. `None` if it did not count on the lease.
+fn reason(record: &Record, lease: i64, lifetime: &Lifetime) -> Option<(usize, Time, &'static str)> {
     let last = record.renewals.iter().rfind(|one| one.lease == lease)?;
-    let (text, ended) = match (lifetime.told_ended, record.streams.get(last.stream)?.end) {
-        (Some(at), _) => {
-            let told = "a renewal was answered with TTL 0: the lease has ended";
-            ("A renewal was answered with TTL 0, which says so.", (at, told))
-        }
+    let stream = record.streams.get(last.stream)?;
+    let (at, text) = match (lifetime.told_ended, stream.end) {
+        (Some(at), _) => (at, "a renewal is answered with TTL 0: the lease has ended"),
         // An application that closes the stream gives the lease up. So does one that stops asking: Go's client has one
         // stream for all leases.
         (None, Some((_, true))) => return None,
         (None, Some((at, false))) if at <= lifetime.end => {
-            let broken = "the stream of renewals broke";
-            ("The stream of renewals broke, and no other was opened in time.", (at, broken))
+            (at, "the stream of renewals breaks, and no other is opened in time")
         }
         (None, _) if last.told.is_some() => return None,
-        (None, _) => ("The last renewal was not answered.", (last.at, "the last renewal")),
+        (None, _) => (last.at, "the last renewal, which is not answered"),
     };
-    let evidence = Evidence { at: ended.0, text: ended.1.to_owned() };
-    Some(Proof { text: text.to_owned(), evidence })
+    Some((record.owner(stream.connection), at, text))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::serve::record::{Record, Request, SECOND, Time};
+use crate::record::{Record, Request, SECOND, Time};
 
 #[derive(Clone, Debug)]
 pub struct Lifetime {

@@ -1,0 +1,124 @@
+//! One session: members, their proxies, the command, and the verdict.
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::time::Duration;
+
+use detcd_mistakes::Answers;
+use rustix::process::getppid;
+
+use super::faults::{Fault, Faults};
+use super::results::{self, Report};
+use super::session::Session;
+use super::{ServeArgs, command, members, proxy, remove_earlier};
+use crate::run::links::ANY_PORT;
+use crate::util::at_path;
+use crate::{exit_code, run};
+
+const PARENT_POLL: Duration = Duration::from_millis(100);
+
+/// Returns the exit code.
+pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output = ()>) -> Result<u8, String> {
+    let mut interrupted = std::pin::pin!(interrupted);
+    let seed = args.seed.unwrap_or_else(run::any_seed);
+    if let Some(folder) = &args.out {
+        remove_earlier(folder)?;
+    }
+    let folder = run::folder(args.out.as_deref(), seed)?;
+    let mut kinds = args.faults.0.clone();
+    // A single member cannot hand its leadership over.
+    kinds.retain(|kind| *kind != Fault::Leader || args.members > 1);
+    let session = Session::new(Faults::new(seed, kinds).only(args.only_faults.clone().map(|only| only.0)));
+    let addresses = open_proxies(args, &session).await?;
+    let ports: Vec<u16> = addresses.iter().map(SocketAddr::port).collect();
+    let started = tokio::select! {
+        started = members::start(etcd, &folder, seed, &ports) => started,
+        () = &mut interrupted => Err("interrupted; the members were killed".to_owned()),
+    };
+    if started.is_err() {
+        // The members are dead. Their logs stay.
+        for member in 1..=args.members {
+            std::fs::remove_dir_all(folder.join(format!("m{member}.etcd"))).ok();
+        }
+    }
+    let (mut cluster, members) = started?;
+    session.begin(members);
+    let urls: Vec<String> = addresses.iter().map(|address| format!("http://{address}")).collect();
+    let urls = urls.join(",");
+    // `println!` ends this program without its members if the reader of standard output has gone.
+    writeln!(std::io::stdout(), "ETCD_ENDPOINTS={urls}\nETCDCTL_ENDPOINTS={urls}").ok();
+
+    let over = async {
+        let Some(seconds) = args.timeout else { return interrupted.await };
+        if tokio::time::timeout(Duration::from_secs(seconds), interrupted).await.is_err() {
+            eprintln!("jepsen-like: the timeout of {seconds} s is over");
+        }
+    };
+    let status = match args.command.split_first() {
+        None => {
+            writeln!(std::io::stdout(), "serving with seed {seed} until Ctrl-C").ok();
+            over.await;
+            None
+        }
+        Some((program, arguments)) => Some(command::run(program, arguments, &urls, seed, over).await),
+    };
+    let end = session.now();
+    let crashed = members::ended(&mut cluster);
+    for data in cluster.end().await? {
+        std::fs::remove_dir_all(&data).map_err(at_path(&data))?;
+    }
+    // A command that cannot start leaves no data either.
+    let status = status.transpose()?;
+    let command: Vec<_> = args.command.iter().map(|word| word.to_string_lossy()).collect();
+    let command = if command.is_empty() { "no command".to_owned() } else { command.join(" ") };
+    let ending = status.map(|status| format!(" ended with {status}")).unwrap_or_default();
+    let facts = format!("seed {seed}, {} members, {command}{ending}", args.members);
+    let answers = Answers { allowed: args.allow.clone(), denied: args.deny.clone() };
+    let report = Report::new(facts, &session, end, &answers);
+    results::write(&folder, &report)?;
+    match crashed {
+        Some(crashed) => Err(crashed),
+        None => Ok(code(report.mistakes().count(), report.why_not_judged().is_some(), status)),
+    }
+}
+
+/// Returns the addresses at which this machine reaches the proxies.
+async fn open_proxies(args: &ServeArgs, session: &Arc<Session>) -> Result<Vec<SocketAddr>, String> {
+    let mut addresses = Vec::new();
+    for member in 0..args.members {
+        let mut at = args.listen.unwrap_or(ANY_PORT);
+        if at.port() > 0 {
+            let port = u16::try_from(usize::from(at.port()) + member);
+            at.set_port(port.map_err(|_| format!("--listen needs {} ports in a row", args.members))?);
+        }
+        let port = proxy::open(session.clone(), member, at).await;
+        at.set_port(port.map_err(|error| format!("cannot listen on {at}: {error}"))?);
+        if at.ip().is_unspecified() {
+            at.set_ip(ANY_PORT.ip());
+        }
+        addresses.push(at);
+    }
+    Ok(addresses)
+}
+
+/// Ends when the process that has started this one is gone.
+pub fn orphaned() -> impl Future<Output = ()> {
+    let parent = getppid();
+    async move {
+        while getppid() == parent {
+            tokio::time::sleep(PARENT_POLL).await;
+        }
+    }
+}
+
+pub fn code(mistakes: usize, is_unjudged: bool, status: Option<ExitStatus>) -> u8 {
+    match (mistakes, status) {
+        (1.., _) => exit_code::VIOLATION,
+        _ if is_unjudged => exit_code::NO_RESULT,
+        (0, Some(status)) if !status.success() => exit_code::COMMAND_FAILED,
+        (0, _) => 0,
+    }
+}

@@ -1,0 +1,85 @@
+//! Leases that end.
+
+use super::scene::{LEASE, Scene, at, put};
+use crate::record::{Answer, Request, Write};
+
+#[test]
+fn a_registration_that_ends_with_its_lease_is_a_question_unless_it_is_made_again() {
+    for is_renewed in [false, true] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+        scene.renew(8, 0, 2);
+        // The proxy held this one back.
+        scene.renew(40, 0, 0);
+        if is_renewed {
+            scene.write(41, 1, Write { edits: vec![put("services/a", "up", 0x88)], ..Write::default() });
+        }
+        scene.put(120, 1, "other", "1");
+        scene.has(if is_renewed { &[] } else { &["lease-ran-out?"] });
+    }
+}
+
+#[test]
+fn a_key_that_ends_with_its_leases_id_need_not_come_back() {
+    for (key, expected) in
+        [("services/77", &[][..]), ("services/119", &[]), ("services/a", &["lease-ran-out?"])]
+    {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.write(2, 1, Write { edits: vec![put(key, "up", LEASE)], ..Write::default() });
+        scene.renew(8, 0, 2);
+        scene.renew(40, 0, 0);
+        scene.write(41, 1, Write { edits: vec![put("services/88", "up", 0x88)], ..Write::default() });
+        scene.put(120, 1, "other", "1");
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn a_lease_that_is_given_up_or_granted_again_is_not_blamed() {
+    let registered = || {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+        scene.renew(8, 0, 2);
+        scene
+    };
+    // The application stops asking, and the stream stays open for other leases.
+    let mut scene = registered();
+    scene.put(120, 1, "other", "1");
+    scene.has(&[]);
+
+    let mut scene = registered();
+    scene.renew(40, 0, 0);
+    scene.grant(41, 2);
+    scene.write(42, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+    for tenths in (50..130).step_by(8) {
+        scene.renew(tenths, 0, 2);
+    }
+    scene.record.end = at(130);
+    scene.has(&[]);
+}
+
+#[test]
+fn a_lease_as_a_time_limit_may_run_out() {
+    let mut scene = Scene::default();
+    scene.grant(1, 2);
+    scene.write(2, 1, Write { edits: vec![put("cache/a", "1", LEASE)], ..Write::default() });
+    // Tests clean up like this.
+    scene.call(110, 1, Request::Revoke { lease: LEASE }, Answer::default());
+    scene.put(120, 1, "other", "1");
+    scene.has(&[]);
+}
+
+#[test]
+fn renewing_a_lease_that_has_ended_is_a_mistake() {
+    let mut scene = Scene::default();
+    scene.grant(1, 2);
+    scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+    scene.renew(8, 0, 2);
+    for tenths in [40, 50, 60] {
+        scene.renew(tenths, 0, 0);
+    }
+    scene.has(&["lease-ran-out"]);
+}

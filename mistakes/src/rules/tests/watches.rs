@@ -1,0 +1,106 @@
+//! Lists and watches. Client 1 watches.
+
+use super::scene::{Scene, at};
+use crate::record::{Delivered, WatchEnd};
+
+/// A list at revision 1, a change, and a watch from `start`.
+fn listed(start: i64) -> Scene {
+    let mut scene = Scene::default();
+    scene.put(1, 0, "config/a", "1");
+    scene.list(2, "config/");
+    scene.put(3, 0, "config/b", "1");
+    scene.watch(4, start);
+    scene
+}
+
+#[test]
+fn a_watch_from_now_after_a_list_is_a_mistake() {
+    listed(0).has(&["missed-events"]);
+    listed(3).has(&["missed-events"]);
+    listed(2).has(&[]);
+}
+
+#[test]
+fn a_prompt_read_polling_or_a_short_watch_make_up_for_a_gap() {
+    let cases: [(&[u64], &[&str]); 3] = [(&[5], &[]), (&[80, 160], &[]), (&[160], &["missed-events"])];
+    for (reads, expected) in cases {
+        let mut scene = listed(0);
+        reads.iter().for_each(|tenths| scene.list(*tenths, "config/"));
+        scene.has(expected);
+    }
+    let mut scene = listed(0);
+    scene.record.watches[0].end = Some((at(6), WatchEnd::Closed));
+    scene.has(&[]);
+}
+
+#[test]
+fn a_skipped_value_that_is_replaced_soon_is_a_question() {
+    let mut scene = listed(0);
+    scene.put(5, 0, "config/b", "2");
+    scene.has(&["missed-events?"]);
+}
+
+#[test]
+fn a_process_knows_its_own_writes_unless_another_thread_makes_them() {
+    let cases: [(u64, u64, &[&str]); 3] = [(1, 5, &[]), (3, 0, &[]), (3, 5, &["missed-events"])];
+    for (before, after, expected) in cases {
+        let mut scene = Scene::default();
+        scene.list(1, "config/");
+        for number in 0..before + after {
+            scene.put(2 + number, 1, &format!("config/{number}"), &number.to_string());
+            if number + 1 == before {
+                scene.watch(2 + number, 0);
+            }
+        }
+        scene.has(expected);
+    }
+}
+
+/// A watch that ends after revision 1, and misses revision 2.
+fn ended(end: WatchEnd, has_listed: bool) -> Scene {
+    let mut scene = Scene::default();
+    scene.put(1, 0, "config/a", "1");
+    if has_listed {
+        scene.list(1, "config/");
+    }
+    scene.watch(2, 0).end = Some((at(4), end));
+    scene.put(5, 0, "config/b", "1");
+    scene
+}
+
+#[test]
+fn a_watch_must_go_on_from_its_last_revision_if_the_process_has_listed() {
+    let cases: [(i64, bool, &[&str]); 3] =
+        [(2, true, &[]), (0, true, &["missed-events"]), (0, false, &["missed-events?"])];
+    for (start, has_listed, expected) in cases {
+        let mut scene = ended(WatchEnd::Broken("connection reset".to_owned()), has_listed);
+        scene.watch(6, start);
+        scene.has(expected);
+    }
+}
+
+/// A fault delays the answer to the list, for which the next watch waits.
+#[test]
+fn a_list_after_a_compaction_counts_even_if_it_is_late() {
+    let mut scene = ended(WatchEnd::Compacted(2), true);
+    scene.list(40, "config/");
+    scene.record.calls.last_mut().unwrap().told = Some((at(63), Delivered::Answer));
+    scene.watch(64, 3);
+    scene.has(&[]);
+}
+
+#[test]
+fn a_watch_that_the_application_ended_misses_nothing() {
+    let mut scene = ended(WatchEnd::Closed, true);
+    scene.has(&[]);
+    scene.watch(6, 0);
+    scene.has(&[]);
+}
+
+#[test]
+fn a_broken_watch_without_a_successor_is_a_question_while_the_process_stays() {
+    let mut scene = ended(WatchEnd::Compacted(2), true);
+    scene.has(&["missed-events?"]);
+    scene.record.close(1, at(14), false);
+    scene.has(&[]);
+}

@@ -1,0 +1,261 @@
+//! Finds events that a process skips: between a list and its watch, or between a broken watch and the next.
+//!
+//! A process that has listed a range and goes on to watch it wants to know its state. A skipped event leaves that knowledge
+//! wrong, unless the key changes again soon or the process reads it again. A single read long after is something else, such
+//! as a test's last check.
+
+use std::collections::BTreeSet;
+
+use super::changes::{Changes, Version};
+use super::{Rule, event, request, seconds};
+use crate::messages::span_text;
+use crate::record::{Call, Record, Request, SECOND, Span, Time, Watch, WatchEnd};
+use crate::{Evidence, Finding, Level};
+
+pub const RULE: &str = "missed-events";
+const LISTED: &str = "Take the revision from the header of the list's answer, of its first page if it has several, and \
+    watch from that revision + 1. A watch without a start revision begins now, and skips what happened since the list.";
+const COMPACTED: &str = "After a compaction, read the whole range again, take the revision from the answer's header, and \
+    watch from that revision + 1. Events before the compaction cannot be watched any more.";
+const BROKEN: &str = "After an error, watch again from the last revision that you received + 1. A watch without a start \
+    revision begins now, and skips what happened in between.";
+
+/// A process has this long to learn of a change in another way.
+const GRACE: Time = 2 * SECOND;
+/// A list belongs to a watch that follows within this time.
+const LIST_AGE_MAX: Time = 5 * SECOND;
+
+/// The requests of one process.
+struct Watcher<'a, 'r> {
+    client: usize,
+    calls: Vec<&'r Call>,
+    watches: Vec<&'r Watch>,
+    present_until: Time,
+    changes: &'a Changes<'r>,
+}
+
+/// The source of what a process knew about a range before it began a watch.
+enum Basis<'r> {
+    List(&'r Call),
+    Watch(&'r Watch),
+}
+
+pub fn check<'r>(record: &'r Record, changes: &Changes<'r>) -> Vec<Finding> {
+    let clients: BTreeSet<usize> =
+        record.watches.iter().map(|watch| record.owner(watch.connection)).collect();
+    let mut findings = Vec::new();
+    for client in clients {
+        let watcher = Watcher {
+            client,
+            calls: record.calls.iter().filter(|call| call.client == client).collect(),
+            watches: record.watches.iter().filter(|watch| record.owner(watch.connection) == client).collect(),
+            present_until: record.present_until(client),
+            changes,
+        };
+        for watch in watcher.watches.iter().filter(|watch| !watch.is_filtered && watch.created.is_some()) {
+            if !waits_for_lock(changes, &watch.span) {
+                findings.extend(watcher.skipped(watch).into_iter().chain(watcher.abandoned(watch)));
+            }
+        }
+    }
+    findings
+}
+
+impl<'r> Watcher<'_, 'r> {
+    /// Finds an event between what the process knew and the beginning of this watch.
+    fn skipped(&self, watch: &Watch) -> Option<Finding> {
+        let first = watch.first()?;
+        let (known, basis) = self.basis(watch, first)?;
+        let (before, advice) = match basis {
+            Basis::List(list) if list.ended() + LIST_AGE_MAX > watch.at => (request(list), LISTED),
+            Basis::List(_) => return None,
+            Basis::Watch(earlier) => self.break_of(earlier)?,
+        };
+        let gap: Vec<&Version<'_>> = self.changes.between(&watch.span, known, first).collect();
+        if gap.is_empty() || self.watched_until(watch) < watch.at + GRACE {
+            return None;
+        }
+        let counts_own = self.follows_own_writes(watch, &basis, &gap);
+        let mut missed = gap.into_iter().filter(|event| {
+            (counts_own || event.call.client != self.client)
+                && !self.is_watched(event)
+                && !self.is_read_again(event, watch.at)
+        });
+        let any = missed.next()?;
+        let lasting = [any].into_iter().chain(missed).find(|event| !self.is_replaced_soon(event, watch.at));
+        let has_listed = self.calls.iter().any(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
+        let (level, end, event) = match lasting.filter(|_| has_listed) {
+            Some(event) => (
+                Level::Mistake,
+                "The process had listed the keys, and went on with an outdated state.",
+                event,
+            ),
+            None => (Level::Question, "May it skip events?", any),
+        };
+        let keys = span_text(&watch.span.key, &watch.span.end);
+        let text = format!(
+            "The process knew {keys} up to revision {known}, and watched from {first}. It never heard of \"{}\" at \
+             revision {}. {end}",
+            event.call.text, event.revision
+        );
+        let evidence = vec![before, request(event.call), self.begin_of(watch)];
+        Some(Rule(RULE, advice).found(level, &selected(&watch.span), watch.at, text, evidence))
+    }
+
+    /// Finds an event after a broken watch that has no successor. The process may need no more, or try again later.
+    fn abandoned(&self, watch: &Watch) -> Option<Finding> {
+        let (broken, advice) = self.break_of(watch)?;
+        let is_followed = |later: &&Watch| later.at >= broken.at && later.span.covers(&watch.span);
+        if self.watches.iter().any(is_followed) {
+            return None;
+        }
+        let event = self.changes.between(&watch.span, watch.received, i64::MAX).find(|event| {
+            event.call.client != self.client
+                && event.call.at.max(broken.at) + GRACE < self.present_until
+                && !self.is_watched(event)
+                && !self.is_read_again(event, broken.at)
+        })?;
+        let text = format!(
+            "The watch of {} ended after revision {}, and the process went on for {} without it. It never heard of \
+             \"{}\". Can it do without these events?",
+            span_text(&watch.span.key, &watch.span.end),
+            watch.received,
+            seconds(self.present_until - broken.at),
+            event.call.text
+        );
+        let (at, evidence) = (broken.at, vec![self.begin_of(watch), broken, request(event.call)]);
+        Some(Rule(RULE, advice).found(Level::Question, &selected(&watch.span), at, text, evidence))
+    }
+
+    /// The latest revision before `first` up to which the process knew the range.
+    fn basis(&self, watch: &Watch, first: i64) -> Option<(i64, Basis<'r>)> {
+        let listed = self.calls.iter().filter(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
+        let listed = listed.filter_map(|call| Some((call.seen()?, call.ended(), Basis::List(call))));
+        let earlier =
+            self.watches.iter().filter(|other| other.created.is_some() && other.span.covers(&watch.span));
+        let watched = earlier.filter_map(|other| {
+            let (end, _) = other.end.as_ref().filter(|(end, _)| other.at < watch.at && *end <= watch.at)?;
+            Some((other.received, *end, Basis::Watch(other)))
+        });
+        let known = listed.chain(watched).filter(|(known, ..)| *known < first);
+        known.max_by_key(|(known, at, _)| (*known, *at)).map(|(known, _, basis)| (known, basis))
+    }
+
+    fn begin_of(&self, watch: &Watch) -> Evidence {
+        let keys = span_text(&watch.span.key, &watch.span.end);
+        let start = if watch.start > 0 { format!("revision {}", watch.start) } else { "now".to_owned() };
+        Evidence {
+            caller: watch.caller.clone(),
+            ..event(watch.at, self.client, format!("watch {keys} from {start}"))
+        }
+    }
+
+    /// The end of a watch that the process did not close itself, with the advice for it.
+    fn break_of(&self, watch: &Watch) -> Option<(Evidence, &'static str)> {
+        let (at, advice) = match watch.end.as_ref()? {
+            (_, WatchEnd::Closed) => return None,
+            (at, WatchEnd::Compacted(_)) => (*at, COMPACTED),
+            (at, WatchEnd::Broken(_)) => (*at, BROKEN),
+        };
+        Some((event(at, self.client, format!("the watch is {}", watch.outcome())), advice))
+    }
+
+    /// The end of this watch, or of the last one that continues it.
+    fn watched_until(&self, watch: &Watch) -> Time {
+        let mut until = watch.at;
+        for later in self.watches.iter().filter(|later| later.at >= watch.at && later.span == watch.span) {
+            if later.at > until + GRACE {
+                break;
+            }
+            until = until.max(later.end.as_ref().map_or(self.present_until, |(at, _)| *at));
+            if matches!(later.end, Some((_, WatchEnd::Closed))) {
+                break;
+            }
+        }
+        until
+    }
+
+    /// A process knows what it has written, unless one thread writes and another follows. Then the writes go on across the
+    /// beginning of the watch.
+    fn follows_own_writes(&self, watch: &Watch, basis: &Basis<'_>, gap: &[&Version<'_>]) -> bool {
+        let is_own = |event: &&Version<'_>| event.call.client == self.client;
+        let skipped: BTreeSet<_> = gap.iter().copied().filter(is_own).map(|event| event.key).collect();
+        let since = gap.last().map_or(0, |last| last.revision);
+        let goes_on = self.changes.between(&watch.span, since, i64::MAX).filter(is_own).nth(1).is_some();
+        goes_on && (matches!(basis, Basis::Watch(_)) || watch.start <= 0 && skipped.len() > 1)
+    }
+
+    /// Whether any watch of the process delivers the event, or would have.
+    fn is_watched(&self, event: &Version<'_>) -> bool {
+        self.watches.iter().any(|watch| {
+            let is_waiting =
+                watch.end.as_ref().is_none_or(|(at, end)| *end == WatchEnd::Closed && *at >= event.call.at);
+            watch.span.contains(event.key)
+                && watch.first().is_some_and(|first| first <= event.revision)
+                && (watch.received >= event.revision || is_waiting)
+        })
+    }
+
+    fn is_replaced_soon(&self, event: &Version<'_>, since: Time) -> bool {
+        let later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
+        later.filter(|later| later.call.at < since + GRACE).any(|later| self.is_watched(later))
+    }
+
+    /// Whether the process reads the key soon after `since`, or for its next watch, or again and again.
+    fn is_read_again(&self, event: &Version<'_>, since: Time) -> bool {
+        let is_later = |call: &&&Call| call.seen().map_or(call.at >= since, |seen| seen >= event.revision);
+        let reads: Vec<&&Call> =
+            self.calls.iter().filter(|call| reads(call, event.key)).filter(is_later).collect();
+        let is_prompt = |call: &&&Call| {
+            let is_near = |next: &&Watch| {
+                next.at > since
+                    && next.span.contains(event.key)
+                    && next.at + GRACE > call.at
+                    && next.at < call.ended() + GRACE
+            };
+            call.at < since + GRACE || self.watches.iter().any(is_near)
+        };
+        // A fault may have delayed the next attempt beyond the end.
+        let is_trying = reads.last().is_some_and(|call| call.received().is_none());
+        is_trying
+            || reads.iter().any(is_prompt)
+            || reads.iter().filter(|call| call.received().is_some()).count() > 1
+    }
+}
+
+/// Whether the call has told the process the state of the span.
+fn lists(call: &Call, watched: &Span) -> bool {
+    call.received().is_some()
+        && matches!(&call.request, Request::Read { span, is_complete: true, .. } if span.covers(watched))
+}
+
+fn reads(call: &Call, key: &[u8]) -> bool {
+    match &call.request {
+        Request::Read { span, is_complete, .. } => *is_complete && span.contains(key),
+        Request::Write(write) => {
+            let has_failed = call.answer.as_ref().is_some_and(|answer| !answer.succeeded);
+            write
+                .reads
+                .iter()
+                .chain(write.compared.iter().filter(|_| has_failed))
+                .any(|span| span.contains(key))
+        }
+        _ => false,
+    }
+}
+
+/// The key of a finding about a watch.
+fn selected(span: &Span) -> Vec<u8> {
+    match (&*span.key, &*span.end) {
+        (key, []) => key.to_vec(),
+        ([0], _) => b"*".to_vec(),
+        (key, _) => [key, b"*"].concat(),
+    }
+}
+
+/// Whether the watch waits for the end of a single key with a lease, as clients do that queue for a lock. They begin anew
+/// after an error, or give up.
+fn waits_for_lock(changes: &Changes<'_>, span: &Span) -> bool {
+    let has_lease = |version: &Version<'_>| version.put.is_some_and(|put| put.lease != 0);
+    span.end.is_empty() && changes.of_key(&span.key).iter().any(has_lease)
+}
