@@ -160,19 +160,12 @@ impl<'r> Watcher<'_, 'r> {
         Some((event(at, self.client, format!("the watch is {}", watch.outcome())), advice))
     }
 
-    /// The end of this watch, or of the last one that continues it.
+    /// The time at which the process closed this watch or one that continues it, or else left.
     fn watched_until(&self, watch: &Watch) -> Time {
-        let mut until = watch.at;
-        for later in self.watches.iter().filter(|later| later.at >= watch.at && later.span == watch.span) {
-            if later.at > until + GRACE {
-                break;
-            }
-            until = until.max(later.end.as_ref().map_or(self.present_until, |(at, _)| *at));
-            if matches!(later.end, Some((_, WatchEnd::Closed))) {
-                break;
-            }
-        }
-        until
+        let later = self.watches.iter().filter(|later| later.at >= watch.at && later.span == watch.span);
+        let mut closed =
+            later.filter_map(|later| later.end.as_ref().filter(|(_, end)| *end == WatchEnd::Closed));
+        closed.next().map_or(self.present_until, |(at, _)| *at)
     }
 
     /// A process knows what it has written, unless one thread writes and another follows. Then the writes go on across the

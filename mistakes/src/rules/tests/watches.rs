@@ -104,3 +104,10 @@ fn a_broken_watch_without_a_successor_is_a_question_while_the_process_stays() {
     scene.record.close(1, at(14), false);
     scene.has(&[]);
 }
+
+#[test]
+fn a_watch_that_breaks_early_does_not_hide_the_gap_before_it() {
+    let mut scene = listed(0);
+    scene.record.watches[0].end = Some((at(6), WatchEnd::Compacted(2)));
+    scene.has(&["missed-events"]);
+}

@@ -142,7 +142,7 @@ impl Search<'_> {
             if *self.interrupted.borrow() {
                 return Ok(None);
             }
-            eprintln!("reducing seed {}: {left} faults are left after {runs} runs", failure.seed);
+            eprintln!("reducing seed {}: after {runs} runs, faults left: {left}", failure.seed);
             let trials = sets.iter().zip(runs..).map(|(only, number)| {
                 let trial = self.trial(failure.seed, Some(only), format!("reduced-{number}"));
                 Trial { timeout, ..trial }.run(self.interrupted.clone())

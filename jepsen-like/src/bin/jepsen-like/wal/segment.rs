@@ -36,7 +36,11 @@ pub fn entries(file: &[u8]) -> Result<Vec<Entry>, usize> {
     };
     let offset = file.len() - bytes.len();
     // Records begin at multiples of 8.
-    if ((offset + 1).next_multiple_of(8)..file.len()).step_by(8).any(is_record) { Err(offset) } else { Ok(entries) }
+    if ((offset + 1).next_multiple_of(8)..file.len()).step_by(8).any(is_record) {
+        Err(offset)
+    } else {
+        Ok(entries)
+    }
 }
 
 fn record(bytes: &[u8]) -> Option<(Record, &[u8])> {
