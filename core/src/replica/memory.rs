@@ -83,7 +83,12 @@ impl Replica {
     /// The newest checkpoint has these records.
     pub(super) fn checkpoint_mapped(&mut self, bytes: u64, cold: ColdRecords) {
         if self.config.has_small_values_cold(bytes) {
-            self.memory.hot = self.memory.hot.min(self.memory.since_checkpoint);
+            let taken = self.memory.hot.saturating_sub(self.memory.since_checkpoint);
+            self.memory.hot -= taken;
+            // Else the next look would find that the hot values have not grown, under any load.
+            if let Some((_, before)) = &mut self.memory.look {
+                *before = before.saturating_sub(taken);
+            }
         }
         self.relocate(Holder::Checkpoint, cold);
     }

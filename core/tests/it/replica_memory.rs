@@ -82,6 +82,27 @@ fn without_a_limit_values_move_when_writes_slow_down() {
 }
 
 #[test]
+fn a_checkpoint_under_steady_writes_is_not_followed_by_a_spill() {
+    let mut one = OneMember::with(1, SeededBugs::NONE, |config| {
+        (config.snapshot_count, config.cold_from_bytes) = (100, Some(8_000));
+    });
+    let mut checkpoints = 0;
+    for second in 0..30 {
+        one.put_all(10 * second..10 * second + 10);
+        one.rest(Span::secs(1));
+        if let Some(index) = one.checkpoints.pop() {
+            one.turn(vec![Input::CheckpointDone { index, bytes: 100_000, cold: Some(Default::default()) }]);
+            checkpoints += 1;
+        }
+    }
+    assert!(
+        checkpoints >= 2 && one.spills.is_empty(),
+        "{checkpoints} checkpoints, {} spills",
+        one.spills.len()
+    );
+}
+
+#[test]
 fn a_full_index_raises_nospace_until_a_compaction_makes_room() {
     let mut one = limited(1, Some(MemoryBudget { index: 1_000, ..PLENTY }));
     one.put_all(0..12);

@@ -82,7 +82,11 @@ impl<'r> Watcher<'_, 'r> {
                 && !self.is_read_again(event, watch.at)
         });
         let any = missed.next()?;
-        let lasting = [any].into_iter().chain(missed).find(|event| !self.is_replaced_soon(event, watch.at));
+        let is_news = |event: &&Version<'_>| {
+            self.changes.before(event.key, known + 1).is_none_or(|before| before.value() != event.value())
+        };
+        let mut news = [any].into_iter().chain(missed).filter(is_news);
+        let lasting = news.find(|event| !self.is_replaced_soon(event, watch.at));
         let has_listed = self.calls.iter().any(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
         let (level, end, event) = match lasting.filter(|_| has_listed) {
             Some(event) => (

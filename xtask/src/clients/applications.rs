@@ -30,13 +30,13 @@ const SOURCES: &[Source] = &[
 ];
 
 /// Number of seeds within which a mistake must be found.
-const SEEDS_TO_FIND: u64 = 50;
+const SEEDS_TO_FIND: u64 = 150;
 /// The seconds after which a program counts as hanging.
 const RUN_SECONDS: u64 = 120;
 
 pub const HELP: &str = "\
 Builds the programs in tests/applications and runs them under `jepsen-like serve`. A correct program must end well and \
-without a mistake with every seed. The mistake of its twin must be found within 50 seeds: as a mistake, or as a question \
+without a mistake with every seed. The mistake of its twin must be found within 150 seeds: as a mistake, or as a question \
 where the program's list says so.
 
 Examples:

@@ -228,6 +228,18 @@ impl<K: Key, V> Branch<K, V> {
         self.set_firsts(firsts);
     }
 
+    /// Keeps the other heads if it can: making one follows its key.
+    fn insert_first(&mut self, at: usize, first: K) {
+        if self.firsts.len() < 2 || !search::share(&first, &self.firsts[0], self.skip) {
+            return self.change_firsts(|firsts| firsts.insert(at, first));
+        }
+        let head = K::Head::of(first.bytes(), self.skip);
+        self.heads = [&self.heads[..at], &[head], &self.heads[at..]].concat().into();
+        self.firsts.iter().for_each(Key::fetch);
+        let (before, behind) = self.firsts.split_at(at);
+        self.firsts = before.iter().cloned().chain([first]).chain(behind.iter().cloned()).collect();
+    }
+
     fn set_firsts(&mut self, firsts: Vec<K>) {
         let (skip, heads) = search::heads(&firsts);
         self.firsts = firsts.into();
@@ -390,7 +402,7 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
                 let Some(Split { first, right }) = inserted.split else { return inserted };
                 child.measure = child.measure.minus(right.measure);
                 insert_at(&mut branch.children, at + 1, right);
-                branch.change_firsts(|firsts| firsts.insert(at, first));
+                branch.insert_first(at, first);
                 Inserted { split: branch.split_if_full(at_end), ..inserted }
             }
         }

@@ -35,6 +35,8 @@ pub struct OneMember {
     pub notes: Vec<String>,
     /// The keyspaces of spills that the test has not answered.
     pub spills: Vec<Keyspace>,
+    /// The indexes of checkpoints that the test has not answered.
+    pub checkpoints: Vec<u64>,
     /// The reason of `Effect::Halt`.
     pub halted: Option<String>,
     /// One of the others that never answers.
@@ -69,6 +71,7 @@ impl OneMember {
             forwarded: Vec::new(),
             notes: Vec::new(),
             spills: Vec::new(),
+            checkpoints: Vec::new(),
             halted: None,
             silent: None,
             is_mute: false,
@@ -109,6 +112,7 @@ impl OneMember {
                 },
                 Effect::Send { message, .. } => heard.extend(self.answered(&message)),
                 Effect::Spill { keyspace } => self.spills.push(*keyspace),
+                Effect::WriteCheckpoint { log_position, .. } => self.checkpoints.push(log_position.index),
                 Effect::Halt { why } => self.halted = Some(why),
                 Effect::Note(note) => self.notes.push(note.to_string()),
                 _ => {}

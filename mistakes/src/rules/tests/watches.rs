@@ -41,6 +41,16 @@ fn a_skipped_value_that_is_replaced_soon_is_a_question() {
 }
 
 #[test]
+fn a_skipped_put_of_the_listed_value_is_a_question() {
+    let mut scene = Scene::default();
+    scene.put(1, 0, "config/a", "1");
+    scene.list(2, "config/");
+    scene.put(3, 0, "config/a", "1");
+    scene.watch(4, 0);
+    scene.has(&["missed-events?"]);
+}
+
+#[test]
 fn a_process_knows_its_own_writes_unless_another_thread_makes_them() {
     let cases: [(u64, u64, &[&str]); 3] = [(1, 5, &[]), (3, 0, &[]), (3, 5, &["missed-events"])];
     for (before, after, expected) in cases {

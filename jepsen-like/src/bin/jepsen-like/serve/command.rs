@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
 use crate::processes::end_with_this;
@@ -48,14 +48,11 @@ pub async fn run(
 
 /// Waits until the interrupted command has ended, and kills it after a while.
 async fn end(child: &mut Child, has_group: bool) -> std::io::Result<ExitStatus> {
-    let process = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-    let group = process.filter(|_| has_group);
+    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).filter(|_| has_group);
     let send = |signal| {
         if let Some(group) = group {
             // The command may have ended by now.
             kill_process_group(group, signal).ok();
-        } else if let Some(process) = process {
-            kill_process(process, signal).ok();
         }
     };
     send(Signal::TERM);
