@@ -56,7 +56,7 @@ pub struct Events {
     last_status: BTreeMap<Slot, RaftStatus>,
     /// The log segment of the last write of each member.
     segments: BTreeMap<Slot, usize>,
-    lives: u64,
+    lives: BTreeMap<Slot, u64>,
     names: BTreeMap<MemberId, String>,
     /// The roles that the dropped events have left.
     first_roles: BTreeMap<Slot, Role>,
@@ -264,8 +264,8 @@ impl Events {
             waiting.partition(|((of, _), _)| *of == member);
         self.waiting = waiting;
         self.idle.extend(ended.into_values().map(|(client, _)| client));
-        self.lives += 1;
-        self.add(at, Event::Boot { member, life: self.lives });
+        let life = *self.lives.entry(member).and_modify(|life| *life += 1).or_insert(1);
+        self.add(at, Event::Boot { member, life });
         // The page takes names and roles from these notes.
         let term = status.term;
         self.note(at, member, format!("Info booted member={} term={term} as recorded", head.member));

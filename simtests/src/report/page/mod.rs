@@ -33,11 +33,17 @@ struct Data<'a> {
 
 pub fn page(recording: &Recording) -> String {
     let (sentence, steps) = in_short(recording);
+    let (mut flights, tracks) = (derive::flights(&recording.events), derive::tracks(recording));
+    // A message to a member that is not recorded may have arrived.
+    flights.retain(|flight| {
+        let role = || tracks.get(flight.to)?.roles.iter().rfind(|span| span.from <= flight.sent);
+        flight.arrived.is_some() || role().is_none_or(|span| span.is != derive::Role::Unknown)
+    });
     let data = Data {
         recording,
         lines: recording.events.iter().map(|kept| named(kept.event.to_string(), recording)).collect(),
-        flights: derive::flights(&recording.events),
-        tracks: derive::tracks(recording),
+        flights,
+        tracks,
         renewals: renewals(&recording.events),
         reader: READER,
         sentence,

@@ -210,6 +210,7 @@ fn track(events: &[Recorded], of: Slot, first: Option<Role>, end: u64) -> Track 
             _ => {}
         }
         if let Event::Note { member, .. }
+        | Event::Append { member, .. }
         | Event::Sync { member, .. }
         | Event::Send { from: member, .. }
         | Event::Deliver { to: member, .. } = event
@@ -220,6 +221,7 @@ fn track(events: &[Recorded], of: Slot, first: Option<Role>, end: u64) -> Track 
     }
     if first.is_some() {
         roles.set(last, Some(Role::Unknown));
+        disk.set(last, None);
     }
     Track { roles: roles.end(end), disk: disk.end(end), paused: paused.end(end) }
 }
