@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use detcd_proto::etcdserverpb as pb;
 
+use crate::messages::KnownRequest;
+
 /// Microseconds since the members were ready.
 pub type Time = u64;
 pub const SECOND: Time = 1_000_000;
@@ -244,6 +246,12 @@ impl Watch {
         }
     }
 
+    /// Whether an answer is for the watch with this ID. A progress notification has a negative ID, and concerns all watches. A
+    /// refused watch has one, too, and says nothing about the others.
+    pub fn is_meant(id: i64, answer: &pb::WatchResponse) -> bool {
+        id == answer.watch_id || answer.watch_id < 0 && !answer.created
+    }
+
     /// Notes an answer that reaches the application.
     pub fn delivered(&mut self, at: Time, answer: &pb::WatchResponse) {
         let now = answer.header.map_or(0, |header| header.revision);
@@ -354,6 +362,20 @@ impl Record {
     pub fn connected(&mut self, client: usize) -> usize {
         self.connections.push(Connection { client, end: None });
         self.connections.len() - 1
+    }
+
+    /// Notes a request and returns its number.
+    pub fn called(
+        &mut self,
+        client: usize,
+        member: Option<usize>,
+        at: Time,
+        asked: &KnownRequest,
+        caller: Option<String>,
+    ) -> usize {
+        let (request, text) = (asked.request(), asked.text());
+        self.calls.push(Call { client, member, at, request, text, caller, answer: None, told: None });
+        self.calls.len() - 1
     }
 
     pub fn owner(&self, connection: usize) -> usize {

@@ -3,7 +3,7 @@
 use crate::journal::Seconds;
 use detcd_mistakes::{
     messages::KnownRequest,
-    record::{Call, Delivered, Record, Renewal, RenewalStream, Time, Watch, WatchEnd},
+    record::{Delivered, Record, Renewal, RenewalStream, Time, Watch, WatchEnd},
 };
 use detcd_proto::{Message, etcdserverpb as pb};
 use detcd_runtime_sim::WorldHandle;
@@ -81,21 +81,7 @@ impl Witness {
 
     /// Returns the number of the call.
     pub fn called(&self, asked: &KnownRequest) -> usize {
-        let add = |record: &mut Record, at| {
-            let (client, request, text, caller) = (self.client, asked.request(), asked.text(), self.caller());
-            record.calls.push(Call {
-                client,
-                member: None,
-                at,
-                request,
-                text,
-                caller,
-                answer: None,
-                told: None,
-            });
-            record.calls.len() - 1
-        };
-        self.note(add).unwrap_or_default()
+        self.note(|record, at| record.called(self.client, None, at, asked, self.caller())).unwrap_or_default()
     }
 
     /// Notes a member's answer, which may not arrive. Several answers of a stream add up.
@@ -176,9 +162,7 @@ impl WatchNotes {
             {
                 watches.by_id.insert(answer.watch_id, watch);
             }
-            // A progress notification concerns all watches.
-            let is_meant = |id: i64| id == answer.watch_id || answer.watch_id < 0 && !answer.created;
-            for (_, watch) in watches.by_id.iter().filter(|(id, _)| is_meant(**id)) {
+            for (_, watch) in watches.by_id.iter().filter(|(id, _)| Watch::is_meant(**id, answer)) {
                 record.watches[*watch].delivered(at, answer);
             }
         });

@@ -107,10 +107,11 @@ pub struct Drawn {
 }
 
 /// A request by its method and key, and the number of such requests.
-struct Place {
+struct Place<'m> {
     hash: u64,
-    /// As in "the second put of a".
-    words: String,
+    method: &'m str,
+    key: String,
+    nth: u64,
 }
 
 struct Lease {
@@ -198,11 +199,12 @@ impl Faults {
     }
 
     /// Notes a fault, unless `only` leaves it out.
-    fn admit(&mut self, place: &Place, effect: &str) -> bool {
+    fn admit(&mut self, place: &Place<'_>, effect: &str) -> bool {
         let id = format!("{:08x}", place.hash >> 32);
         let is_admitted = self.only.as_ref().is_none_or(|only| only.contains(&id));
         if is_admitted {
-            self.drawn.push(Drawn { id, text: format!("{} {effect}", place.words) });
+            let (nth, noun, key) = (ordinal(place.nth), noun(place.method), shown(place.key.as_bytes()));
+            self.drawn.push(Drawn { id, text: format!("the {nth} {noun} {key} {effect}") });
         }
         is_admitted
     }
@@ -234,14 +236,13 @@ impl Faults {
     }
 
     /// Random numbers for the next request of its kind.
-    fn draw(&mut self, method: &str, key: &[u8]) -> (Rng, Place) {
+    fn draw<'m>(&mut self, method: &'m str, key: &[u8]) -> (Rng, Place<'m>) {
         let key = self.stable(key);
         let seen = self.seen.entry((method.to_owned(), key.clone())).or_default();
         *seen += 1;
         let sequence = [method.as_bytes(), b"\0", key.as_bytes(), b"\0", &seen.to_le_bytes()].concat();
-        let words = format!("the {} {} {}", ordinal(*seen), noun(method), shown(key.as_bytes()));
         let hash = hash(&sequence);
-        (Rng::new(self.seed ^ hash), Place { hash, words })
+        (Rng::new(self.seed ^ hash), Place { hash, method, key, nth: *seen })
     }
 
     /// The key, with a name for a lease's ID at its end: clients of locks make such keys, and IDs differ in each run.

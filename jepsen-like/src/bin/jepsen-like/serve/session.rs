@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use detcd_mistakes::messages::KnownRequest;
-use detcd_mistakes::record::{Answer, Call, Delivered, Injected, Record, Request, Time};
+use detcd_mistakes::record::{Answer, Delivered, Injected, Record, Request, Time};
 use tokio::sync::watch;
 
 use super::clock::Clock;
@@ -86,19 +86,8 @@ impl Session {
         asked: &KnownRequest,
         caller: Option<String>,
     ) -> usize {
-        let (at, request, text) = (self.now(), asked.request(), asked.text());
-        let mut record = self.record();
-        record.calls.push(Call {
-            client,
-            member: Some(member),
-            at,
-            request,
-            text,
-            caller,
-            answer: None,
-            told: None,
-        });
-        record.calls.len() - 1
+        let at = self.now();
+        self.record().called(client, Some(member), at, asked, caller)
     }
 
     /// Notes a member's successful answer.

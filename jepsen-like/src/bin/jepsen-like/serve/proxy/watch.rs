@@ -191,9 +191,12 @@ impl Watches {
     fn note(&self, answer: &pb::WatchResponse) {
         let watches: Vec<usize> = {
             let state = self.state();
-            // A refused watch has a negative ID, too, and says nothing about the others.
-            let is_meant = |id: i64| id == answer.watch_id || answer.watch_id < 0 && !answer.created;
-            state.open.iter().filter(|(id, _)| is_meant(**id)).map(|(_, open)| open.watch).collect()
+            state
+                .open
+                .iter()
+                .filter(|(id, _)| Watch::is_meant(**id, answer))
+                .map(|(_, open)| open.watch)
+                .collect()
         };
         let at = self.client.session.now();
         for watch in watches {
