@@ -3,6 +3,7 @@ use super::{Replica, boot::own_data, proposals::Waiter, reads::Reader};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
     state::{AlarmChange, Applied, Event},
+    store::tree::FETCHED_TOGETHER,
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, format, vec::Vec};
@@ -24,7 +25,12 @@ impl Replica {
             if entries.is_empty() {
                 return;
             }
-            for mut entry in entries {
+            let mut entries = entries.into_iter();
+            for nth in 0.. {
+                if nth % FETCHED_TOGETHER == 0 && entries.len() > 1 {
+                    self.state.fetch_keys(entries.as_slice());
+                }
+                let Some(mut entry) = entries.next() else { break };
                 if self.is_replaying && self.config.memory.is_some() {
                     own_data(&mut entry);
                 }

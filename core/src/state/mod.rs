@@ -9,6 +9,7 @@
 mod alarms;
 mod founding;
 mod leases;
+mod likely_key;
 pub mod member_json;
 mod members;
 pub mod tally;
@@ -22,13 +23,14 @@ pub use members::{Members, shares_url};
 pub use tally::Tally;
 pub use v2::published as v2_published;
 
+use likely_key::likely_key;
 use unknown::Content;
 
 use crate::{
     ClientError, Config, MemberId, Outcome, Reply, SeededBug, View,
     auth::{self, Principal, TokenChange, bcrypt::Origin},
     command, lease, quota,
-    store::{Change, Store},
+    store::{Change, Store, tree::FETCHED_TOGETHER},
     version::{SERVER, Version},
 };
 use alloc::{
@@ -189,6 +191,12 @@ impl State {
             }
             Err(_) => Applied::unsupported(0, "it is of an unknown type"),
         }
+    }
+
+    /// Makes applying the first few of these entries faster, if it follows soon.
+    pub(crate) fn fetch_keys(&self, entries: &[Entry]) {
+        let keys = entries.iter().take(FETCHED_TOGETHER).filter_map(|entry| likely_key(entry.data.as_ref()?));
+        self.store.keyspace().fetch_keys(keys);
     }
 
     fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> Applied {

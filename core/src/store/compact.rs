@@ -6,6 +6,7 @@ use super::{
     Keyspace, Record, Store,
     compactions::{Compactions, Job},
     order::{At, ByRevision},
+    tree::FETCHED_TOGETHER,
 };
 use crate::{ClientError, SeededBug};
 use alloc::{sync::Arc, vec::Vec};
@@ -78,12 +79,15 @@ impl Store {
             })
             .collect();
         let is_last = slice.len() == len;
-        for record in slice {
-            let survives = keyspace.survives(&record, bound);
+        for (nth, record) in slice.iter().enumerate() {
+            if nth % FETCHED_TOGETHER == 0 {
+                keyspace.fetch_keys(slice[nth..].iter().map(Record::key));
+            }
+            let survives = keyspace.survives(record, bound);
             // The search for the last bound is not repeated: it takes most of the time.
             let is_hashed = |job: &Job| match job.bound == bound {
                 true => record.mod_revision() > job.previous || survives && !record.is_tombstone(),
-                false => keyspace.is_hashed_by_compaction(&record, job.previous, job.bound),
+                false => keyspace.is_hashed_by_compaction(record, job.previous, job.bound),
             };
             for job in jobs.iter_mut().skip(unhashed) {
                 if job.is_whole
@@ -91,13 +95,13 @@ impl Store {
                     && is_hashed(job)
                     && !(self.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
                 {
-                    job.sum.feed(&record, &mut self.scratch);
+                    job.sum.feed(record, &mut self.scratch);
                 }
             }
             let (main, sub) = record.revision();
             next = (main, sub + 1);
             if !survives || (self.bugs.has(SeededBug::TombstoneAtCompactRev) && record.is_tombstone()) {
-                keyspace.remove(&record);
+                keyspace.remove(record);
             }
         }
         let Compactions { pending, hashes, hashes_max } = Arc::make_mut(&mut keyspace.compactions);
@@ -130,8 +134,9 @@ impl Keyspace {
     }
 
     fn remove(&mut self, record: &Record) {
-        self.bytes -= record.stored_len();
-        self.index_bytes -= record.index_len();
+        let (len, index_len) = record.lens();
+        self.bytes -= len;
+        self.index_bytes -= index_len;
         let at = At { key: record.key(), revision: record.revision() };
         let from_history = self.history.remove_floor(at);
         let from_log = self.log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);

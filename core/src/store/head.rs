@@ -73,6 +73,12 @@ impl<'a> Head<'a> {
         Meta { main, sub, create_revision, version, lease }
     }
 
+    /// The first of the numbers, without reading the others.
+    #[inline]
+    pub fn cold_version(self) -> i64 {
+        varint::take(&mut &self.rest[size_of::<u32>()..]).expect("five numbers follow the checksum") as i64
+    }
+
     #[inline]
     pub fn cold(self) -> (Meta, RowFacts) {
         let (sum, mut rest) = self.rest.split_first_chunk().expect("the checksum follows the revision");

@@ -131,6 +131,11 @@ impl Keyspace {
         self.version_at(key, at).filter(|record| !record.is_tombstone())
     }
 
+    /// Makes reading and writing a few keys faster, if it follows soon.
+    pub(crate) fn fetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.history.fetch_paths(keys);
+    }
+
     /// The pairs of `range` at revision `at`, sorted by key.
     pub fn range(&self, range: &KeyRange, at: i64) -> Pairs<'_> {
         Pairs(if range.is_single() {
@@ -239,7 +244,7 @@ impl Keyspace {
     /// Adds one more change, after all others.
     pub(super) fn add(&mut self, record: Record) {
         let version = if record.is_tombstone() { Version::Past } else { Version::Live };
-        let len = record.stored_len();
+        let (len, index_len) = record.lens();
         self.history.insert_after(ByKey(record.clone()), version, |before, version| {
             if *version == Version::Live && before.0.key() == record.key() {
                 *version = Version::Past;
@@ -248,7 +253,7 @@ impl Keyspace {
         });
         self.live_bytes += if version == Version::Live { len } else { 0 };
         self.bytes += len;
-        self.index_bytes += record.index_len();
+        self.index_bytes += index_len;
         self.log.insert(ByRevision(record), ());
     }
 
@@ -261,15 +266,16 @@ impl Keyspace {
             if !record.key().starts_with(&first[..skip]) {
                 skip = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
             }
-            bytes += record.stored_len();
-            index_bytes += record.index_len();
+            let (len, index_len) = record.lens();
+            (bytes, index_bytes) = (bytes + len, index_bytes + index_len);
         }
         // As in the tree's nodes, most comparisons need no more of a key than its head.
         let mut versions: Vec<(u64, &Record)> =
             records().map(|record| (u64::of(record.key(), skip), record)).collect();
-        versions.sort_unstable_by(|(a, one), (b, other)| {
-            a.cmp(b).then_with(|| (one.key(), one.revision()).cmp(&(other.key(), other.revision())))
-        });
+        versions.sort_unstable_by_key(|(head, _)| *head);
+        for alike in versions.chunk_by_mut(|(a, _), (b, _)| a == b) {
+            alike.sort_unstable_by_key(|(_, record)| (record.key(), record.revision()));
+        }
         let (mut versions, mut live_bytes) = (versions.into_iter().peekable(), bytes);
         self.history = Tree::of_ascending(core::iter::from_fn(|| {
             let (head, record) = versions.next()?;

@@ -18,6 +18,9 @@ impl Key for ByKey {
     fn fetch(&self) {
         self.0.fetch();
     }
+    fn fetch_bytes(&self) {
+        black_box(self.0.head().first().copied());
+    }
     fn touch(&self) {
         black_box(self.0.is_cold());
     }

@@ -234,8 +234,9 @@ impl Record {
 
     /// A record without a key is none: it only takes up its revision. A restore that skips revisions leaves one.
     pub fn is_tombstone(&self) -> bool {
-        let (key, meta, _) = self.parts();
-        meta.version == 0 && !key.is_empty()
+        let head = Head::of(self.head());
+        let version = if self.is_cold() { head.cold_version() } else { head.hot().version };
+        version == 0 && !head.key.is_empty()
     }
 
     pub fn value_len(&self) -> usize {
@@ -345,6 +346,17 @@ impl Record {
     /// The bytes that this change takes in a page of etcd's backend file: key, value and the page element that points
     /// at them.
     pub fn stored_len(&self) -> u64 {
+        self.lens().0
+    }
+
+    /// An estimate of the memory that this record needs when it is cold, in bytes.
+    pub fn index_len(&self) -> u64 {
+        self.lens().1
+    }
+
+    /// [`Record::stored_len`] and [`Record::index_len`], from one reading of the head.
+    #[inline]
+    pub(super) fn lens(&self) -> (u64, u64) {
         const KEY_AND_ELEMENT: usize = 17 + 16;
         let (key, meta, value_len) = self.parts();
         let row = match (key.len(), meta.version) {
@@ -353,14 +365,8 @@ impl Record {
             (key, 0) => bytes_len(key) + 1,
             (key, _) => pair_len(key, meta, value_len),
         };
-        (KEY_AND_ELEMENT + row) as u64
-    }
-
-    /// An estimate of the memory that this record needs when it is cold, in bytes.
-    pub fn index_len(&self) -> u64 {
-        let (key, meta, _) = self.parts();
         let leased = if meta.lease == 0 { 0 } else { LEASED_BYTES + key.len() as u64 };
-        INDEX_BYTES + key.len() as u64 + leased
+        ((KEY_AND_ELEMENT + row) as u64, INDEX_BYTES + key.len() as u64 + leased)
     }
 }
 

@@ -10,13 +10,16 @@ use alloc::{sync::Arc, vec::Vec};
 use core::{borrow::Borrow, fmt};
 
 mod ascending;
+mod descent;
 mod iter;
+mod lists;
 mod neighbours;
 mod node;
 mod search;
 #[cfg(test)]
 mod tests;
 
+pub use descent::FETCHED_TOGETHER;
 pub use iter::Iter;
 use node::{Measure, Node};
 pub use search::{Head, Key, Probe};
@@ -88,6 +91,11 @@ impl<K: Key, V> Tree<K, V> {
         self.root.floor(&upto)
     }
 
+    /// Makes the searches for the first [`FETCHED_TOGETHER`] of these keys faster, if they follow soon.
+    pub fn fetch_paths<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.root.fetch_paths(keys);
+    }
+
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -146,7 +154,8 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Like [`Tree::insert`]. If the key is new, `edit` may change the value of the entry before it.
     pub fn insert_after(&mut self, key: K, value: V, edit: impl FnOnce(&K, &mut V)) -> Option<V> {
-        let inserted = Node::insert(&mut self.root, key, value, true, edit);
+        let path = self.root.guess(&search::Behind(&key)).map(|(_, path)| path);
+        let inserted = Node::insert(&mut self.root, key, value, path, true, edit);
         if let Some(split) = inserted.split {
             let left = core::mem::replace(&mut self.root, Arc::new(Node::empty()));
             self.root = Arc::new(Node::root_of(left, split));

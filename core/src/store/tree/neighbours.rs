@@ -1,12 +1,10 @@
 //! The leaves of one branch, for iterators that visit them in a row.
 use super::{
     Key,
+    descent::KEYS_IN_LINE,
     node::{Child, Measure, Node},
 };
 use core::hint::black_box;
-
-/// Keys of two words in a line of the processor's cache.
-const KEYS_IN_LINE: usize = 4;
 
 impl<K: Key, V> Node<K, V> {
     /// The leaves behind the one with the entry of this rank, in the same branch. `size` counts the entries of a child.

@@ -5,6 +5,8 @@
 //! full nodes behind instead of halves.
 use super::{
     Counted, Key, Probe,
+    descent::Path,
+    lists::{append, copy_with_spare, cut, insert_at},
     search::{self, Before, Behind, Head},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
@@ -49,8 +51,8 @@ pub(super) enum Node<K: Key, V> {
 /// Entries, ascending by key. Keys and values are separate because values are small.
 pub(super) struct Leaf<K: Key, V> {
     /// All keys share at least this many first bytes.
-    skip: usize,
-    heads: Vec<K::Head>,
+    pub skip: usize,
+    pub heads: Vec<K::Head>,
     pub keys: Vec<K>,
     pub values: Vec<V>,
 }
@@ -62,10 +64,10 @@ pub(super) struct Branch<K: Key, V> {
     /// The first key of every child but the first. Copies of the branch share keys and heads, which change only when
     /// nodes split or merge.
     pub firsts: Arc<[K]>,
-    skip: usize,
+    pub skip: usize,
     /// Without a weak count, a full list has the size of a leaf's and shares the allocator's pages with those. Among
     /// short-lived records, each would keep a page in use.
-    heads: triomphe::Arc<[K::Head]>,
+    pub heads: triomphe::Arc<[K::Head]>,
     pub children: Vec<Child<K, V>>,
 }
 
@@ -109,37 +111,6 @@ impl<K: Key, V: Clone> Clone for Node<K, V> {
     }
 }
 
-/// Lists grow by this instead of doubling: most memory of a large tree is in half-full lists.
-const STEP: usize = 4;
-
-/// Full lists get no spare capacity: nearly all changes of a full node split it or replace something in it.
-fn copy_with_spare<T: Clone>(list: &[T]) -> Vec<T> {
-    let capacity = if list.len() == MOST { MOST } else { (list.len() / STEP + 1) * STEP };
-    let mut copy = Vec::with_capacity(capacity);
-    copy.extend_from_slice(list);
-    copy
-}
-
-fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
-    if list.len() == list.capacity() {
-        list.reserve_exact(STEP);
-    }
-    list.insert(at, item);
-}
-
-/// `Vec::extend` alone could double the capacity.
-fn append<T>(list: &mut Vec<T>, more: Vec<T>) {
-    list.reserve_exact(more.len());
-    list.extend(more);
-}
-
-/// Splits the list; both parts keep little spare capacity.
-fn cut<T>(list: &mut Vec<T>, at: usize) -> Vec<T> {
-    let right = list.split_off(at);
-    list.shrink_to((at / STEP + 1) * STEP);
-    right
-}
-
 /// The new right neighbour of a node that was full.
 pub(super) struct Split<K: Key, V> {
     pub first: K,
@@ -174,7 +145,7 @@ impl<K: Key, V> Leaf<K, V> {
     }
 
     /// The number of entries before the cut.
-    fn cut(&self, probe: &impl Probe<K>) -> usize {
+    pub fn cut(&self, probe: &impl Probe<K>) -> usize {
         // Most searches read the entry before the cut next.
         search::cut(&self.keys, &self.heads, self.skip, probe, |end| end.saturating_sub(1))
     }
@@ -182,6 +153,20 @@ impl<K: Key, V> Leaf<K, V> {
     /// Recomputes the heads after arbitrary changes of the keys.
     fn renew_heads(&mut self) {
         (self.skip, self.heads) = search::heads(&self.keys);
+    }
+
+    /// Moves the entries from this position on to a new leaf.
+    fn split_off(&mut self, at: usize) -> Self {
+        let (heads, keys, values) =
+            (cut(&mut self.heads, at), cut(&mut self.keys, at), cut(&mut self.values, at));
+        let mut right = Leaf { skip: self.skip, heads, keys, values };
+        for part in [&mut *self, &mut right] {
+            // New heads would follow every key.
+            if !K::Head::are_distinct(&part.heads) {
+                part.renew_heads();
+            }
+        }
+        right
     }
 
     /// Updates the heads after one key was inserted.
@@ -216,7 +201,7 @@ impl<K: Key, V> Branch<K, V> {
     }
 
     /// The child that the cut falls into.
-    fn child_at(&self, probe: &impl Probe<K>) -> usize {
+    pub fn child_at(&self, probe: &impl Probe<K>) -> usize {
         // If all searches follow the same key, it stays in the processor's cache.
         search::cut(&self.firsts, &self.heads, self.skip, probe, |_| 0)
     }
@@ -282,19 +267,6 @@ impl<K: Key, V> Node<K, V> {
             },
             Node::Branch(branch) => {
                 branch.children.iter().fold(Measure::default(), |sum, child| sum.plus(child.measure))
-            }
-        }
-    }
-
-    pub fn floor(&self, upto: &impl Probe<K>) -> Option<(&K, &V)> {
-        let mut node = self;
-        loop {
-            match node {
-                Node::Branch(branch) => node = &branch.children[branch.child_at(upto)].node,
-                // A leaf's first key is the one its branch routed by, so only the first leaf can come out empty.
-                Node::Leaf(leaf) => {
-                    return leaf.cut(upto).checked_sub(1).map(|at| leaf.entry(at));
-                }
             }
         }
     }
@@ -383,21 +355,23 @@ fn descend<'a, K: Key, V>(
 }
 
 impl<K: Key, V: Counted + Clone> Node<K, V> {
-    /// `at_end`: this node is on the right edge of the tree.
+    /// `path`: the way from this node to the key's leaf, if it is known. `at_end`: this node is on the right edge of the
+    /// tree.
     pub fn insert(
         this: &mut Arc<Self>,
         key: K,
         value: V,
+        mut path: Option<Path>,
         at_end: bool,
         edit: impl FnOnce(&K, &mut V),
     ) -> Inserted<K, V> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => leaf.insert(key, value, at_end, edit),
             Node::Branch(branch) => {
-                let at = branch.child_at(&Behind(&key));
+                let at = path.as_mut().map_or_else(|| branch.child_at(&Behind(&key)), Path::next_child);
                 let child_at_end = at_end && at + 1 == branch.children.len();
                 let child = &mut branch.children[at];
-                let inserted = Node::insert(&mut child.node, key, value, child_at_end, edit);
+                let inserted = Node::insert(&mut child.node, key, value, path, child_at_end, edit);
                 child.measure = child.measure.plus(inserted.change);
                 let Some(Split { first, right }) = inserted.split else { return inserted };
                 child.measure = child.measure.minus(right.measure);
@@ -517,8 +491,7 @@ impl<K: Key, V: Counted + Clone> Leaf<K, V> {
         }
         // Splitting comes first, so that no list grows beyond a full leaf: it would keep that memory.
         let cut_at = if at_end && at == MOST { MOST } else { MOST / 2 };
-        let mut right = Leaf::of(cut(&mut self.keys, cut_at), cut(&mut self.values, cut_at));
-        self.renew_heads();
+        let mut right = self.split_off(cut_at);
         if at < cut_at {
             self.add(at, key, value);
         } else {

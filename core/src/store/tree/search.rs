@@ -20,6 +20,9 @@ pub trait Key: Ord + Clone {
     /// only read, and one after the other if each is changed.
     fn fetch(&self) {}
 
+    /// Reads the beginning of the bytes, without waiting for it.
+    fn fetch_bytes(&self) {}
+
     /// Reads the key where the tree holds it, and follows no pointer.
     fn touch(&self) {}
 }
@@ -29,23 +32,34 @@ pub trait Head: Copy + Ord {
     const IS_USED: bool;
     /// Built from the bytes after the first `skip`. Must never contradict their order.
     fn of(bytes: &[u8], skip: usize) -> Self;
+    /// Whether these ascending heads waste at most one byte on a prefix that they share.
+    fn are_distinct(heads: &[Self]) -> bool;
 }
 
 impl Head for () {
     const IS_USED: bool = false;
     fn of(_bytes: &[u8], _skip: usize) {}
+    fn are_distinct(_heads: &[()]) -> bool {
+        true
+    }
 }
 
 impl Head for u64 {
     const IS_USED: bool = true;
     fn of(bytes: &[u8], skip: usize) -> u64 {
         let rest = bytes.get(skip..).unwrap_or_default();
-        let mut head = [0; 8];
-        match rest.first_chunk() {
-            Some(eight) => head = *eight,
-            None => head[..rest.len()].copy_from_slice(rest),
+        if let Some(eight) = rest.first_chunk() {
+            return u64::from_be_bytes(*eight);
         }
-        u64::from_be_bytes(head)
+        // Shifting is faster than a copy of unknown length.
+        let end = match bytes.last_chunk() {
+            Some(eight) => u64::from_be_bytes(*eight),
+            None => rest.iter().fold(0, |end, byte| end << 8 | u64::from(*byte)),
+        };
+        end.checked_shl(8 * (8 - rest.len() as u32)).unwrap_or(0)
+    }
+    fn are_distinct(heads: &[u64]) -> bool {
+        matches!(heads, [first, .., last] if (first ^ last).leading_zeros() < 16)
     }
 }
 

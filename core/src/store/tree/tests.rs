@@ -127,6 +127,7 @@ fn same_interval<K: Numbered>(tree: &Tree<K, Odd>, model: &BTreeMap<u32, u32>, l
         };
         assert_eq!(got.map(|(k, v)| (k.number(), v.0)), want.copied());
     }
+    tree.fetch_paths([first, end].into_iter().map(Key::bytes).cycle().take(low as usize % 20));
     let floor = model.range(..=low).next_back().map(|(k, _)| *k);
     assert_eq!(tree.floor(|k: &K| k <= first).map(|(k, _)| k.number()), floor);
     assert_eq!(tree.floor(Behind(first)).map(|(k, _)| k.number()), floor);
@@ -251,6 +252,29 @@ proptest! {
         run::<Text>(ops.clone(), 0);
         run::<u32>(ops, 0);
     }
+}
+
+#[test]
+fn a_head_is_the_next_eight_bytes_with_zeros_behind_the_end() {
+    let bytes: Vec<u8> = (1..=20).collect();
+    for (len, skip) in (0..=20).flat_map(|len| (0..=22).map(move |skip| (len, skip))) {
+        let padded = bytes[..len].iter().copied().skip(skip).chain([0; 8]).take(8);
+        assert_eq!(u64::of(&bytes[..len], skip), padded.fold(0, |head, byte| head << 8 | u64::from(byte)));
+    }
+}
+
+#[test]
+fn most_guesses_are_right_and_the_others_are_noticed() {
+    let key = |number: u32| Text(format!("/registry/pods/{number:06}").into_bytes(), 0);
+    let tree: Tree<Text, ()> = (0..20_000).map(|n| (key(n * 7_919 % 20_000), ())).collect();
+    sound(&tree);
+    let right = (0..20_000).filter(|n| tree.root.guess(&Behind(&key(*n))).is_some()).count();
+    assert!(right > 17_000, "{right} of 20,000");
+    // Their heads are those of keys in the tree.
+    let (before, behind) =
+        (Text(b"/registry/poda/010000".into(), 0), Text(b"/registry/podz/010000".into(), 0));
+    assert_eq!(tree.floor(Behind(&before)), None);
+    assert_eq!(tree.floor(Behind(&behind)), tree.last());
 }
 
 #[test]
