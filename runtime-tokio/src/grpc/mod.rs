@@ -26,7 +26,7 @@ mod watch;
 pub use admission::CommonName;
 
 use crate::{
-    Tokio,
+    Running, Tokio,
     observe::{Observers, audit::AuditLog},
     steps::{self, Steps},
     stop::Stopping,
@@ -35,7 +35,6 @@ use admitted::{Admitted, Answer, RequestBody};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_driver::Node;
-use futures_util::future::Either;
 use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
 use measure::{Call, Calls};
@@ -62,6 +61,30 @@ impl Api {
     fn node_for<T>(&self, request: &tonic::Request<T>) -> Node<Tokio> {
         let common_name = request.extensions().get::<CommonName>();
         self.node.asked_by(admission::caller(request.metadata().as_ref(), common_name))
+    }
+
+    fn answer<B>(
+        &self,
+        call: &Call,
+        head: Box<Parts>,
+        body: B,
+    ) -> impl Future<Output = Result<Answer, Status>> + Send
+    where
+        B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let mut body = LimitedBody::new(body, self.request_bytes_max, Some(call.clone()));
+        let is_collected = call.is_of_kv() && encoded::is_plain(&head.headers);
+        async move {
+            let body = if is_collected {
+                let frame = frames::collect(&mut body).await?;
+                drop(body);
+                RequestBody::Collected(frame)
+            } else {
+                RequestBody::Unread(Body::new(body))
+            };
+            table::serve(Admitted { api: self, head, body }).await
+        }
     }
 }
 
@@ -120,18 +143,14 @@ impl Services {
     }
 
     /// Serves a call from the network, within the client's deadline. `remote`: the client's address.
-    pub fn call<B>(
-        &self,
-        remote: Option<SocketAddr>,
-        request: Request<B>,
-    ) -> impl Future<Output = Response<Body>> + Send
+    pub fn call<B>(&self, remote: Option<SocketAddr>, request: Request<B>) -> Running<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match head::check(request.method(), request.headers()) {
-            Ok(deadline) => Either::Left(self.call_until(deadline, remote, request)),
-            Err(why) => Either::Right(ready(head::rejected(why))),
+            Ok(deadline) => self.call_until(deadline, remote, request),
+            Err(why) => Box::pin(ready(head::rejected(why))),
         }
     }
 
@@ -142,7 +161,7 @@ impl Services {
         deadline: Option<Instant>,
         remote: Option<SocketAddr>,
         mut request: Request<B>,
-    ) -> impl Future<Output = Response<Body>> + Send
+    ) -> Running<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -154,25 +173,27 @@ impl Services {
         });
         let is_observed = observed.is_some();
         let Some(call) = self.calls.begin(request.uri().path(), observed) else {
-            return Either::Right(ready(self.unknown(request.uri().path()).into_http()));
+            return Box::pin(ready(self.unknown(request.uri().path()).into_http()));
         };
         if is_observed {
             request.extensions_mut().insert(call.clone());
         }
         if let Err(error) = self.admit(&call, &request) {
             call.handled(remote, self.slow_after, Steps::default());
-            return Either::Right(ready(call.watch(status(error).into_http())));
+            return Box::pin(ready(call.watch(status(error).into_http())));
         }
         let (head, body) = request.into_parts();
         let head = Box::new(head);
-        Either::Left(async move {
+        let (api, slow_after) = (self.api.clone(), self.slow_after);
+        // With the memory allocated first, the future is built in place. Else all its unused room would be copied.
+        let future = Box::write(Box::new_uninit(), async move {
             let (answer, steps) = {
                 // Pinned here, because the future of an async function holds its arguments twice.
-                let answer = pin!(self.answer(&call, head, body));
+                let answer = pin!(api.answer(&call, head, body));
                 let answer = pin!(deadline::limit(deadline, answer));
                 steps::follow(answer).await
             };
-            call.handled(remote, self.slow_after, steps);
+            call.handled(remote, slow_after, steps);
             match answer {
                 Ok(Answer::Message(frame)) => call.reply(frame),
                 Ok(Answer::Response(response)) if call.is_stream() => {
@@ -181,31 +202,8 @@ impl Services {
                 Ok(Answer::Response(response)) => call.watch(response),
                 Err(status) => call.watch(status.into_http()),
             }
-        })
-    }
-
-    fn answer<B>(
-        &self,
-        call: &Call,
-        head: Box<Parts>,
-        body: B,
-    ) -> impl Future<Output = Result<Answer, Status>> + Send
-    where
-        B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let mut body = LimitedBody::new(body, self.api.request_bytes_max, Some(call.clone()));
-        let is_collected = call.is_of_kv() && encoded::is_plain(&head.headers);
-        async move {
-            let body = if is_collected {
-                let frame = frames::collect(&mut body).await?;
-                drop(body);
-                RequestBody::Collected(frame)
-            } else {
-                RequestBody::Unread(Body::new(body))
-            };
-            table::serve(Admitted { api: &self.api, head, body }).await
-        }
+        });
+        Box::into_pin(future)
     }
 
     /// The error for a call that no service has, with the texts of grpc-go.
@@ -229,6 +227,11 @@ impl Services {
         }
         Ok(())
     }
+}
+
+/// Whether this is a read or write of keys with one request and one response.
+pub fn is_frequent(path: &str) -> bool {
+    matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Range" | "Put" | "Txn" | "DeleteRange"))
 }
 
 pub fn status(error: ClientError) -> Status {

@@ -7,6 +7,7 @@ mod metrics;
 mod pages;
 mod pings;
 mod serve;
+mod streams;
 pub mod v2;
 
 pub use access::Access;

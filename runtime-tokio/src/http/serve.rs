@@ -1,9 +1,18 @@
 //! Accepts clients and dispatches their requests.
-use super::{access::Access, cork::cork, gateway, metrics::Metrics, pages, pings::PingLimited, v2};
+use super::{
+    access::Access,
+    cork::cork,
+    gateway,
+    metrics::Metrics,
+    pages,
+    pings::PingLimited,
+    streams::{ShortCalls, Streams},
+    v2,
+};
 use crate::{
     Running,
     answer::{self, Answer},
-    grpc::{CommonName, Services},
+    grpc::{self, CommonName, Services},
     log::log,
     observe::ServerAddress,
     profile,
@@ -18,10 +27,17 @@ use detcd_driver::Level;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
+    rt::{TokioIo, TokioTimer},
     server::conn::auto,
 };
-use std::{convert::Infallible, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 use tokio::sync::mpsc;
 use tonic::body::Body;
 
@@ -242,7 +258,8 @@ async fn accept(
 }
 
 async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stopping, limits: Limits) {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let streams = Streams::default();
+    let mut builder = auto::Builder::new(streams.clone());
     match handler.kind() {
         None | Some(Kind::Clients(Clients { traffic: Traffic::All, .. })) => {}
         Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })) => builder = builder.http2_only(),
@@ -275,34 +292,46 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
         Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
     let (stream, cork) = cork(stream);
     let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min));
-    let service = service_fn(move |request| {
-        let (handler, client, request) = (handler.clone(), client.clone(), Box::new(request));
-        // Boxed, because the HTTP library moves the future several times before it polls it.
-        Box::pin(async move { Ok::<_, Infallible>(answer(&handler, &client, request).await) })
+    let mut calls = ShortCalls::of(streams.clone());
+    let service = service_fn(move |request: Request<Incoming>| {
+        // The calls of a proxy wait for tasks and channels.
+        streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
+        Answering(answer(&handler, &client, request))
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut cutting = stopping.clone();
     tokio::select! {
         // The client disconnected.
-        _ = cork.turn(connection.as_mut()) => return,
+        _ = calls.run_with(cork.turn(connection.as_mut())) => return,
         () = stopping.drained() => connection.as_mut().graceful_shutdown(),
     }
     tokio::select! {
-        _ = cork.turn(connection) => {}
+        _ = calls.run_with(cork.turn(connection)) => {}
         () = cutting.cut() => {}
     }
 }
 
-/// The box keeps the request out of each future that passes it on.
-async fn answer(handler: &Handler, client: &Client, mut request: Box<Request<Incoming>>) -> Response<Body> {
+/// An answer that cannot fail. With a combinator in its place, the compiler cannot prove that a connection is `Send`.
+struct Answering(Running<Response<Body>>);
+
+impl Future for Answering {
+    type Output = Result<Response<Body>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(context).map(Ok)
+    }
+}
+
+/// Boxed, because the HTTP library moves the future several times before it polls it.
+fn answer(handler: &Handler, client: &Client, mut request: Request<Incoming>) -> Running<Response<Body>> {
     let member = match &handler.0 {
-        Responder::Member(member) => &**member,
+        Responder::Member(member) => member,
         Responder::Other(responder) => {
             let request = match client.is_call(&request) {
                 true => request.map(Body::new),
-                false => ReadToEnd::of(*request).map(Body::new),
+                false => ReadToEnd::of(request).map(Body::new),
             };
-            return responder.clone().respond(client.clone(), request).await;
+            return responder.clone().respond(client.clone(), request);
         }
     };
     let is_grpc = match member.kind {
@@ -311,8 +340,8 @@ async fn answer(handler: &Handler, client: &Client, mut request: Box<Request<Inc
         Kind::Clients(Clients { traffic: Traffic::Http, .. }) | Kind::Metrics => false,
     };
     if !is_grpc {
-        // The box keeps the futures of gRPC calls small.
-        return Box::pin(answer_http(member, client.clone(), ReadToEnd::of(*request))).await;
+        let (member, client, request) = (member.clone(), client.clone(), ReadToEnd::of(request));
+        return Box::pin(async move { answer_http(&member, client, request).await });
     }
     if let Some(common_name) = member.kind.user(client.common_name.clone()) {
         request.extensions_mut().insert(common_name);
@@ -320,7 +349,7 @@ async fn answer(handler: &Handler, client: &Client, mut request: Box<Request<Inc
     if let Some(server) = client.server {
         request.extensions_mut().insert(server);
     }
-    member.services.call(client.address, *request).await
+    member.services.call(client.address, request)
 }
 
 async fn answer_http(member: &MemberHandler, client: Client, request: Request<ReadToEnd>) -> Response<Body> {
