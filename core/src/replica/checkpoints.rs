@@ -3,7 +3,7 @@
 //! There is one at a time: the state is frozen as a view, written and made durable by the driver, and then marked in
 //! the log. Only the mark makes a checkpoint count. The newest two are kept, with the log from the older one on: if
 //! the newest cannot be read, the other one and the log make the same state.
-use super::{Replica, storage::StorageVersion};
+use super::{Replica, growth::Growth, storage::StorageVersion};
 use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
@@ -12,6 +12,8 @@ const KEPT: usize = 2;
 /// The log must grow by the last checkpoint's size divided by this before the next is due: checkpoints stay in
 /// proportion to client writes. Small ones cost little, and tools wait for them: they follow `snapshot_count` alone.
 pub(super) const LOG_SHARE: u64 = 4;
+/// The same during a burst of writes, with which a checkpoint would compete for the disk and the cores.
+const BURST_LOG_SHARE: u64 = 2;
 /// The pause after a failure, in election timeouts; it doubles with each further failure.
 const RETRY_TIMEOUTS: u64 = 5;
 const RETRY_DOUBLINGS_MAX: u32 = 6;
@@ -27,6 +29,8 @@ pub struct Checkpoints {
     taken_at: u64,
     /// Bytes of the log behind the newest that were written before this start.
     read_back: u64,
+    /// The growth of the log, while only a burst of writes delays the next checkpoint.
+    burst: Growth,
     /// Failures since the last success.
     failures: u32,
     /// The newest checkpoint could not be read: write one again, even if no entry was applied since.
@@ -75,6 +79,7 @@ impl Checkpoints {
             bytes: newest.map_or(0, |(_, bytes)| bytes),
             taken_at: 0,
             read_back,
+            burst: Growth::default(),
             failures: 0,
             is_newest_lost: false,
             to_forget: None,
@@ -90,11 +95,12 @@ impl Checkpoints {
         Some(mark)
     }
 
-    /// When the next attempt may begin after a failure.
+    /// When the next attempt may begin after a failure, or after a burst.
     pub fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Resting { until } => Some(until),
-            Phase::Idle | Phase::Writing { .. } | Phase::Written { .. } | Phase::Marking { .. } => None,
+            Phase::Idle => self.burst.due(),
+            Phase::Writing { .. } | Phase::Written { .. } | Phase::Marking { .. } => None,
         }
     }
 
@@ -138,12 +144,7 @@ impl Replica {
         }
         let newest = self.checkpoints.newest();
         let written = self.persist.written();
-        let log_bytes = written - self.checkpoints.taken_at + self.checkpoints.read_back;
-        let bytes = self.checkpoints.bytes;
-        let is_small = bytes < self.config.limits.checkpoint_small_bytes as u64;
-        let is_due = self.applied - newest > self.config.snapshot_count
-            && (is_small || log_bytes >= bytes / LOG_SHARE || self.needs_checkpoint(self.applied - newest))
-            && !self.is_leaving_old_checkpoint();
+        let is_due = self.is_checkpoint_due(now, written);
         // While a leader's snapshot is installed, Raft's membership is ahead of the state.
         let is_lost = self.checkpoints.is_newest_lost;
         let may = (self.applied > newest || is_lost) && !self.install.is_restoring();
@@ -175,8 +176,21 @@ impl Replica {
             log_position: Box::new(log_position.clone()),
         });
         self.checkpoints.storage.taken();
+        self.checkpoints.burst = Growth::default();
         self.memory.checkpoint_taken();
         self.checkpoints.phase = Phase::Writing { log_position, taken_at: written };
+    }
+
+    /// Whether the log calls for a checkpoint. `written`: as in [`Checkpoints::taken_at`].
+    fn is_checkpoint_due(&mut self, now: Moment, written: u64) -> bool {
+        let Checkpoints { bytes, taken_at, read_back, .. } = self.checkpoints;
+        let (entries, log_bytes) = (self.applied - self.checkpoints.newest(), written - taken_at + read_back);
+        let may = entries > self.config.snapshot_count && !self.is_leaving_old_checkpoint();
+        let share = if self.config.checkpoints_await_bursts { BURST_LOG_SHARE } else { LOG_SHARE };
+        let is_small = bytes < self.config.limits.checkpoint_small_bytes as u64;
+        let is_urgent = is_small || log_bytes >= bytes / share || self.needs_checkpoint(entries);
+        let waits = may && !is_urgent && log_bytes >= bytes / LOG_SHARE;
+        self.checkpoints.burst.has_slowed(now, waits.then_some(log_bytes), &self.config) || may && is_urgent
     }
 
     /// The driver has written the checkpoint, and it is durable. Returns whether it is of the present state's past.
@@ -261,7 +275,7 @@ impl Replica {
 
 crate::saved::saved!(struct Checkpoints {
     phase, kept, bytes, taken_at, read_back, failures, is_newest_lost, to_forget, storage
-});
+} since 4 { burst });
 crate::saved::saved!(enum Phase {
     0 Idle {}
     1 Resting { until: until }

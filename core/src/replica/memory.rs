@@ -1,8 +1,8 @@
 //! Keeping within the memory: moving values to files, and raising NOSPACE before the system ends the process.
 //!
-//! Values become cold with the checkpoint that holds them. Those written since then can be a quarter of the data, so they
+//! Values become cold with the checkpoint that holds them. Those written since then can be a third of the data, so they
 //! move to a spill file if they exceed their budget, or when writes have slowed down.
-use super::{Replica, checkpoints::LOG_SHARE};
+use super::{Replica, checkpoints::LOG_SHARE, growth::Growth};
 use crate::{
     Effect, Effects, Moment, Note, SeededBug,
     store::{ColdRecords, Holder, Keyspace, Relocating},
@@ -11,10 +11,8 @@ use alloc::boxed::Box;
 
 /// The memory of a hot record beyond its size in a file, in bytes.
 const HOT_OVERHEAD: u64 = 32;
-/// The time between two looks at the pace of writes, and the pause after a failure, in election timeouts.
-const LOOK_TIMEOUTS: u64 = 5;
-/// Writes have slowed down if the hot values have grown by less than one in so many between two looks.
-const SLOW: u64 = 16;
+/// The pause after a failure, in election timeouts.
+const RETRY_TIMEOUTS: u64 = 5;
 /// An idle member spills its hot values if they are one in so many of the bytes from which small values become cold.
 const SPILL_SHARE: u64 = 8;
 /// With this many spill files a checkpoint is due, which replaces them: each takes a mapping.
@@ -29,8 +27,8 @@ pub struct Memory {
     spill: Spill,
     /// Spill files since the last checkpoint was taken.
     spills: u32,
-    /// When to look at the pace of writes, and `hot` at the last look.
-    look: Option<(Moment, u64)>,
+    /// The growth of `hot`.
+    look: Growth,
     /// The process is close to its limit, whatever it uses the memory for.
     is_tight: bool,
 }
@@ -60,7 +58,7 @@ impl Memory {
 
     pub fn due(&self) -> Option<Moment> {
         match self.spill {
-            Spill::Idle => self.look.map(|(at, _)| at),
+            Spill::Idle => self.look.due(),
             Spill::Writing { .. } => None,
             Spill::Resting { until } => Some(until),
         }
@@ -85,10 +83,7 @@ impl Replica {
         if self.config.has_small_values_cold(bytes) {
             let taken = self.memory.hot.saturating_sub(self.memory.since_checkpoint);
             self.memory.hot -= taken;
-            // Else the next look would find that the hot values have not grown, under any load.
-            if let Some((_, before)) = &mut self.memory.look {
-                *before = before.saturating_sub(taken);
-            }
+            self.memory.look.taken(taken);
         }
         self.relocate(Holder::Checkpoint, cold);
     }
@@ -168,19 +163,13 @@ impl Replica {
         let hot = self.memory.hot;
         let is_worth =
             self.config.has_small_values_cold(self.keyspace().bytes_total().min(SPILL_SHARE * hot));
-        let next = is_worth.then(|| (now + self.config.election_timeout.times(LOOK_TIMEOUTS), hot));
-        match self.memory.look.filter(|_| is_worth) {
-            Some((at, _)) if now < at => false,
-            look => {
-                self.memory.look = next;
-                look.is_some_and(|(_, before)| hot.saturating_sub(before) <= hot / SLOW)
-            }
-        }
+        self.memory.look.has_slowed(now, is_worth.then_some(hot), &self.config)
     }
 
     pub(super) fn begin_spill(&mut self) -> Keyspace {
         let bytes = core::mem::take(&mut self.memory.hot);
-        (self.memory.spill, self.memory.look) = (Spill::Writing { bytes, is_outdated: false }, None);
+        (self.memory.spill, self.memory.look) =
+            (Spill::Writing { bytes, is_outdated: false }, Growth::default());
         self.keyspace().clone()
     }
 
@@ -196,7 +185,7 @@ impl Replica {
             }
             None => {
                 self.memory.hot += bytes;
-                let until = now + self.config.election_timeout.times(LOOK_TIMEOUTS);
+                let until = now + self.config.election_timeout.times(RETRY_TIMEOUTS);
                 self.memory.spill = Spill::Resting { until };
             }
         }

@@ -25,6 +25,7 @@ mod changes;
 mod checkpoints;
 mod compactor;
 mod force;
+mod growth;
 mod ids;
 mod install;
 mod lease;

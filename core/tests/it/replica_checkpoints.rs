@@ -25,13 +25,18 @@ struct Alone {
 
 impl Alone {
     fn new(snapshot_count: u64, catchup: u64) -> Alone {
+        Alone::with(snapshot_count, catchup, |_| ())
+    }
+
+    fn with(snapshot_count: u64, catchup: u64, change: impl FnOnce(&mut Config)) -> Alone {
         let me = member(1);
         let cluster = ClusterId::of_members([me.id]);
-        let config = Config {
+        let mut config = Config {
             snapshot_count,
             snapshot_catchup_entries: catchup,
             ..Config::new(me.clone(), cluster, vec![me])
         };
+        change(&mut config);
         let mut effects = Effects::default();
         let now = Moment(1);
         let replica = Replica::boot(config.clone(), None, 1, now, &mut effects);
@@ -203,8 +208,30 @@ fn a_large_checkpoint_waits_for_a_log_in_proportion() {
     alone.done(8 << 20);
     alone.put(60, 10);
     assert!(alone.asked.is_empty(), "sixty small entries are no quarter of it");
+    alone.rest(Span::secs(60));
+    assert!(alone.asked.is_empty(), "nor does time make one due");
     alone.put(3, 1_000_000);
+    alone.rest(Span::secs(6));
     assert_eq!(alone.asked.len(), 1);
+}
+
+#[test]
+fn a_burst_of_writes_delays_a_large_checkpoint_until_the_log_has_half_its_size() {
+    let megabytes_until_checkpoint = |awaits: bool, pause: Span| {
+        let mut alone = Alone::with(10, 0, |config| config.checkpoints_await_bursts = awaits);
+        alone.put(20, 10);
+        alone.done(16_000_000);
+        let mut puts = 0;
+        while alone.asked.is_empty() {
+            alone.put(1, 100_000);
+            alone.rest(pause);
+            puts += 1;
+        }
+        puts / 10
+    };
+    assert_eq!(megabytes_until_checkpoint(true, Span::millis(500)), 8);
+    assert_eq!(megabytes_until_checkpoint(true, Span::secs(3)), 4, "slow writes are no burst");
+    assert_eq!(megabytes_until_checkpoint(false, Span::millis(500)), 4, "as in earlier recordings");
 }
 
 #[test]

@@ -138,6 +138,13 @@ fn a_recording_with_large_values_of_an_earlier_version_is_read() {
     assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
 }
 
+/// A real server of layout 3 wrote it: twelve small values and several checkpoints.
+#[test]
+fn a_recording_from_before_checkpoints_awaited_bursts_is_read() {
+    let replayer = replayed(include_bytes!("layout-3.recording"));
+    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+}
+
 fn replayed(file: &[u8]) -> Replayer {
     let mut replayer = Replayer::open(&file.to_vec().into()).unwrap();
     let mut turns = 0;
