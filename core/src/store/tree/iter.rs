@@ -10,7 +10,9 @@ use super::{
 pub struct Iter<'a, K: Key, V> {
     root: &'a Node<K, V>,
     select: fn(&'a Node<K, V>, usize) -> LeafPosition<'a, K, V>,
-    seen: fn(&V) -> bool,
+    /// The position of the first value that the iterator sees, and of the last. A call for each value would cost more.
+    first_seen: fn(&[V]) -> Option<usize>,
+    last_seen: fn(&[V]) -> Option<usize>,
     size: fn(Measure) -> usize,
     /// The rank of the next entry from the front.
     next: usize,
@@ -35,7 +37,8 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         Iter {
             root,
             select: Node::select_item,
-            seen: |_| true,
+            first_seen: |values| (!values.is_empty()).then_some(0),
+            last_seen: |values| values.len().checked_sub(1),
             size: |measure| measure.items,
             next,
             end: end.max(next),
@@ -52,7 +55,8 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         Iter {
             root,
             select: Node::select_counted,
-            seen: V::counts,
+            first_seen: |values| values.iter().position(V::counts),
+            last_seen: |values| values.iter().rposition(V::counts),
             size: |measure| measure.counted,
             next,
             end: end.max(next),
@@ -70,7 +74,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         let size = self.size;
         let Some(at) = self.neighbours.iter().position(|child| size(child.measure) > 0) else {
             self.neighbours = self.root.leaves_behind(self.next, size);
-            Node::fetch_leaves(self.neighbours, self.end - self.next, size, self.seen);
+            Node::fetch_leaves(self.neighbours, self.end - self.next, size, self.first_seen);
             return (self.select)(self.root, self.next);
         };
         let leaf = &self.neighbours[at].node;
@@ -99,7 +103,7 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
             return None;
         }
         let in_leaf = self.front.and_then(|(leaf, from)| {
-            let at = from + leaf.values[from..].iter().position(|value| (self.seen)(value))?;
+            let at = from + (self.first_seen)(&leaf.values[from..])?;
             Some((leaf, at))
         });
         let (leaf, at) = in_leaf.unwrap_or_else(|| self.next_leaf());
@@ -129,7 +133,7 @@ impl<K: Key, V> DoubleEndedIterator for Iter<'_, K, V> {
         }
         self.end -= 1;
         let in_leaf = self.back.and_then(|(leaf, upto)| {
-            let at = leaf.values[..upto].iter().rposition(|value| (self.seen)(value))?;
+            let at = (self.last_seen)(&leaf.values[..upto])?;
             Some((leaf, at))
         });
         let (leaf, at) = in_leaf.unwrap_or_else(|| (self.select)(self.root, self.end));

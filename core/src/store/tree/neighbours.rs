@@ -28,7 +28,7 @@ impl<K: Key, V> Node<K, V> {
         leaves: &[Child<K, V>],
         entries: usize,
         size: fn(Measure) -> usize,
-        seen: fn(&V) -> bool,
+        first_seen: fn(&[V]) -> Option<usize>,
     ) {
         let mut passed = 0;
         let needed = leaves.iter().take_while(|child| {
@@ -41,8 +41,16 @@ impl<K: Key, V> Node<K, V> {
         }
         for child in leaves {
             if let Node::Leaf(leaf) = &*child.node {
-                black_box(leaf.values.first().map(seen));
-                leaf.keys.iter().step_by(KEYS_IN_LINE).for_each(Key::touch);
+                black_box(leaf.values.get(..1).map(first_seen));
+            }
+        }
+        for child in leaves {
+            let Node::Leaf(leaf) = &*child.node else { continue };
+            // Old versions can fill most lines.
+            let mut from = 0;
+            while let Some(passed) = leaf.values.get(from..).and_then(first_seen) {
+                leaf.keys[from + passed].touch();
+                from = (from + passed + 1).next_multiple_of(KEYS_IN_LINE);
             }
         }
     }
