@@ -131,8 +131,9 @@ impl Keyspace {
         self.version_at(key, at).filter(|record| !record.is_tombstone())
     }
 
-    /// Makes reading and writing a few keys faster, if it follows soon.
-    pub(crate) fn fetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    /// Makes reading and writing the first [`FETCHED_TOGETHER`](super::tree::FETCHED_TOGETHER) of these keys faster, if it
+    /// follows soon.
+    pub fn fetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.history.fetch_paths(keys);
     }
 

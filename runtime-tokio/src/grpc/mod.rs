@@ -16,6 +16,7 @@ mod kv;
 mod lease;
 mod limit;
 mod lock;
+pub(crate) mod lookahead;
 mod maintenance;
 pub mod measure;
 mod slow;

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Running,
     answer::{self, Answer},
-    grpc::{self, CommonName, Services},
+    grpc::{self, CommonName, Services, lookahead::Lookahead},
     log::log,
     observe::ServerAddress,
     profile,
@@ -180,6 +180,12 @@ impl Handler {
         Handler(Responder::Other(responder))
     }
 
+    fn prepare_reads(&self, lookahead: &Lookahead) {
+        if let Responder::Member(member) = &self.0 {
+            lookahead.take_keys(|keys| member.services.node().latest().view.keyspace.fetch_keys(keys));
+        }
+    }
+
     fn kind(&self) -> Option<Kind> {
         match &self.0 {
             Responder::Member(member) => Some(member.kind),
@@ -292,11 +298,15 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
         Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
     let (stream, cork) = cork(stream);
     let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min));
-    let mut calls = ShortCalls::of(streams.clone());
+    let lookahead = Arc::new(Lookahead::default());
+    let mut calls = ShortCalls::of(streams.clone(), {
+        let (handler, lookahead) = (handler.clone(), lookahead.clone());
+        move || handler.prepare_reads(&lookahead)
+    });
     let service = service_fn(move |request: Request<Incoming>| {
         // The calls of a proxy wait for tasks and channels.
         streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
-        Answering(answer(&handler, &client, request))
+        Answering(answer(&handler, &client, &lookahead, request))
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut cutting = stopping.clone();
@@ -323,7 +333,12 @@ impl Future for Answering {
 }
 
 /// Boxed, because the HTTP library moves the future several times before it polls it.
-fn answer(handler: &Handler, client: &Client, mut request: Request<Incoming>) -> Running<Response<Body>> {
+fn answer(
+    handler: &Handler,
+    client: &Client,
+    lookahead: &Lookahead,
+    mut request: Request<Incoming>,
+) -> Running<Response<Body>> {
     let member = match &handler.0 {
         Responder::Member(member) => member,
         Responder::Other(responder) => {
@@ -349,7 +364,7 @@ fn answer(handler: &Handler, client: &Client, mut request: Request<Incoming>) ->
     if let Some(server) = client.server {
         request.extensions_mut().insert(server);
     }
-    member.services.call(client.address, request)
+    member.services.call(client.address, lookahead.note(request))
 }
 
 async fn answer_http(member: &MemberHandler, client: Client, request: Request<ReadToEnd>) -> Response<Body> {

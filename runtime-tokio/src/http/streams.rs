@@ -57,12 +57,14 @@ impl Streams {
 /// The short calls of one connection. They end with this.
 pub struct ShortCalls {
     streams: Streams,
+    prepare: Box<dyn Fn() + Send>,
     calls: FuturesUnordered<Running<()>>,
 }
 
 impl ShortCalls {
-    pub fn of(streams: Streams) -> ShortCalls {
-        ShortCalls { streams, calls: FuturesUnordered::new() }
+    /// `prepare` is called each time before the calls begin that have arrived together.
+    pub fn of(streams: Streams, prepare: impl Fn() + Send + 'static) -> ShortCalls {
+        ShortCalls { streams, prepare: Box::new(prepare), calls: FuturesUnordered::new() }
     }
 
     /// Runs the calls until the connection ends.
@@ -70,24 +72,27 @@ impl ShortCalls {
         let wanted = Arc::new(Wanted { is_wanted: AtomicBool::new(true), task: AtomicWaker::new() });
         let (waker, mut connection) = (Waker::from(wanted.clone()), pin!(connection));
         poll_fn(|context| {
-            // Once to read requests, once to send their answers. More would let a busy client hold up the reactor.
-            for _ in 0..2 {
-                self.calls.extend(self.streams.lock().calls.drain(..));
-                while self.calls.poll_next_unpin(context) == Poll::Ready(Some(())) {}
-                if !wanted.is_wanted.swap(false, Ordering::AcqRel) {
-                    break;
-                }
+            self.poll_calls(context);
+            if wanted.is_wanted.swap(false, Ordering::AcqRel) {
                 if let Poll::Ready(end) = connection.as_mut().poll(&mut Context::from_waker(&waker)) {
                     return Poll::Ready(end);
                 }
+                (self.prepare)();
+                self.calls.extend(self.streams.lock().calls.drain(..));
+                self.poll_calls(context);
             }
+            // Their answers leave after the other tasks have had a turn: a busy client does not hold up the reactor.
             wanted.task.register(context.waker());
-            if wanted.is_wanted.load(Ordering::Acquire) || !self.streams.lock().calls.is_empty() {
+            if wanted.is_wanted.load(Ordering::Acquire) {
                 context.waker().wake_by_ref();
             }
             Poll::Pending
         })
         .await
+    }
+
+    fn poll_calls(&mut self, context: &mut Context<'_>) {
+        while self.calls.poll_next_unpin(context) == Poll::Ready(Some(())) {}
     }
 }
 
@@ -121,7 +126,7 @@ mod tests {
     /// Serves one stream, and returns whether it ran in the task of the connection.
     async fn runs_in_connection(is_short: bool) -> bool {
         let streams = Streams::default();
-        let mut calls = ShortCalls::of(streams.clone());
+        let mut calls = ShortCalls::of(streams.clone(), || ());
         let connection = async {
             let (answer, answered) = oneshot::channel();
             streams.announce(is_short);
@@ -144,7 +149,7 @@ mod tests {
     #[tokio::test]
     async fn a_busy_connection_lets_other_tasks_run_and_its_calls_end_with_it() {
         let (streams, begun) = (Streams::default(), Arc::new(AtomicUsize::new(0)));
-        let mut calls = ShortCalls::of(streams.clone());
+        let mut calls = ShortCalls::of(streams.clone(), || ());
         let connection = poll_fn(|context| {
             let held = (streams.clone(), begun.clone());
             streams.announce(true);
@@ -157,7 +162,10 @@ mod tests {
             Poll::<()>::Pending
         });
         assert_eq!(calls.run_with(connection).now_or_never(), None);
-        assert_eq!((begun.load(Ordering::Relaxed), Arc::strong_count(&begun)), (1, 3));
+        assert_eq!((begun.load(Ordering::Relaxed), Arc::strong_count(&begun)), (1, 2));
+        let never_polled = (streams.clone(), begun.clone());
+        streams.announce(true);
+        streams.execute(async move { drop(never_polled) });
         drop(calls);
         assert_eq!(Arc::strong_count(&begun), 1);
     }
