@@ -12,7 +12,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// What more searches read would leave the processor's cache before they begin.
+/// The nodes of more searches would leave the processor's cache before they are used.
 const REQUESTS_MAX: usize = 8 * FETCHED_TOGETHER;
 
 /// The beginnings of the ranges that wait in one connection.
