@@ -349,12 +349,8 @@ impl Record {
         self.lens().0
     }
 
-    /// An estimate of the memory that this record needs when it is cold, in bytes.
-    pub fn index_len(&self) -> u64 {
-        self.lens().1
-    }
-
-    /// [`Record::stored_len`] and [`Record::index_len`], from one reading of the head.
+    /// [`Record::stored_len`], and an estimate of the memory that this record needs when it is cold, in bytes. Reads the
+    /// head once.
     #[inline]
     pub(super) fn lens(&self) -> (u64, u64) {
         const KEY_AND_ELEMENT: usize = 17 + 16;
