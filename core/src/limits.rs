@@ -107,6 +107,23 @@ limits! {
     snapshot_pieces_ahead: 2, at least 1;
     /// Received bytes between two syncs, so that a sync of the log never waits for a whole snapshot.
     snapshot_synced_bytes: 8 << 20, at least 1;
+
+    /// Records that one turn visits while it applies entries. A larger entry is applied over several turns.
+    apply_slice_records: 1024, at least 2;
+    /// Records that a read may visit on a serving thread. A larger read runs on the worker pool.
+    read_inline_records: 1024, at least 2;
+    /// Bytes that a read may visit on a serving thread. A larger read runs on the worker pool.
+    read_inline_bytes: 1 << 20, at least 1;
+    /// Jobs that the worker pool runs at the same time; more wait in order of arrival.
+    pool_jobs: 16, at least 1;
+    /// Jobs that wait for the worker pool; more are rejected.
+    pool_jobs_waiting: 1 << 14, at least 64;
+    /// Changes that a hub fans out in one turn. A larger state update takes several turns.
+    watch_fan_out_changes: 4096, at least 2;
+    /// Renewals of one keep-alive stream that are in flight together.
+    lease_renewals_in_flight: 1 << 14, at least 8;
+    /// Renewals that a follower forwards to the leader in one call.
+    lease_renewals_forwarded: 4096, at least 8;
 }
 
 /// One of the [`Limits`], for programs that treat all alike.

@@ -287,6 +287,24 @@ bugs! {
         "a learner answers linearizable reads without asking the leader";
     LearnerTrustsSilentLeader = "learner_trusts_silent_leader", "own", "":
         "a learner that is cut off names its leader for ever";
+    CoreSharesServingThread = "core_shares_serving_thread", "own", "":
+        "the core runs on the thread that serves clients, so their work delays heartbeats";
+    EntryAppliedInOneTurn = "entry_applied_in_one_turn", "own", "":
+        "a large delete, revocation or transaction is applied in one turn";
+    RenewalWaitsForApply = "renewal_waits_for_apply", "own", "":
+        "a renewal waits until a large entry before it is applied";
+    RenewalOvertakesRevocation = "renewal_overtakes_revocation", "own", "":
+        "a renewal succeeds although a committed entry that is not applied yet revokes its lease";
+    HeavyReadOnServingThread = "heavy_read_on_serving_thread", "own", "":
+        "a sorted or filtered range, or a read-only transaction, runs in one piece on a serving thread";
+    ReadOutlivesCaller = "read_outlives_caller", "own", "":
+        "a heavy read goes on after its caller has gone";
+    FanOutInOneTurn = "fan_out_in_one_turn", "own", "":
+        "a hub fans out a large revision in one turn, at the cost of events times watchers";
+    RenewalsOneByOne = "renewals_one_by_one", "own", "":
+        "each renewal of a keep-alive stream waits for the response to the previous renewal";
+    RenewalWaitsForOldLeader = "renewal_waits_for_old_leader", "own", "":
+        "a forwarded renewal keeps waiting for a leader that has been replaced";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -33,6 +33,7 @@ mod peers;
 mod pending_requests;
 pub mod pipe;
 mod polled;
+mod pool;
 pub mod recorder;
 mod recovery;
 pub mod runtime;
@@ -52,6 +53,7 @@ pub use front::{
     election::Observation,
     health::Probe,
     kv::RangePieces,
+    renewals::*,
     watch::{WatchReplies, WatchRequests},
 };
 pub use log_writer::DISK_FULL;

@@ -6,6 +6,7 @@ use crate::{
     corruption,
     credentials::{Authentication, Caller, Credentials},
     effect_executor::EffectExecutor,
+    front::renewals::Renewals,
     latch::Latch,
     latest_state::LatestState,
     log_writer::{self, LogWriter},
@@ -15,6 +16,7 @@ use crate::{
     peers,
     pending_requests::{PendingRequests, Turn},
     polled::PolledNode,
+    pool::Pool,
     recorder::Recorder,
     recovery,
     size_probe::SizeProbe,
@@ -58,6 +60,10 @@ pub(crate) struct Inner<R: Runtime> {
     /// The memory that large requests are about to use, in bytes.
     pub reserved: AtomicU64,
     pub archiver: Option<Arc<Archiver>>,
+    #[allow(dead_code)]
+    pub pool: Pool,
+    #[allow(dead_code)]
+    pub renewals: Renewals,
 }
 
 /// The lengths of a member's queues.
@@ -94,8 +100,12 @@ pub async fn start_with<R: Runtime>(
     for hub in hubs {
         rt.spawn("watch-hub", watch_hubs::run(hub));
     }
-    rt.spawn("peers", peers::listen(rt.clone(), node.0.inbox.clone(), node.0.stopping.clone()));
-    rt.spawn("turns", turn::run(turns));
+    rt.spawn_consensus("peers", peers::listen(rt.clone(), node.0.inbox.clone(), node.0.stopping.clone()));
+    if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
+        rt.spawn("turns", turn::run(turns));
+    } else {
+        rt.spawn_consensus("turns", turn::run(turns));
+    }
     Ok(node)
 }
 
@@ -206,6 +216,8 @@ async fn assemble<R: Runtime>(
         size_probe: SizeProbe::default(),
         reserved: AtomicU64::default(),
         archiver,
+        pool: Pool::new(&limits),
+        renewals: Renewals::new(&limits),
     });
     let node = Node(inner, Caller::default());
     let executor = EffectExecutor {

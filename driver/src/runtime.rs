@@ -48,7 +48,17 @@ pub trait Runtime: Clone + Send + Sync + 'static {
             Poll::Pending
         })
     }
+    /// Runs a task on a serving thread, beside client connections. The task must yield after bounded work.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
+    /// Like `spawn`, on the consensus thread, which runs only the core and the peer links.
+    fn spawn_consensus(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(name, task);
+    }
+    /// Like `spawn`, on one of a fixed number of low-priority worker threads. The task may wait for page faults. It
+    /// shares its thread with other jobs, so it yields between slices.
+    fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(name, task);
+    }
     /// Like `spawn`, but on a dedicated thread where there are threads: the task may block on the disk.
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
     /// Like `spawn_pinned`, for long work that lets other threads go first when the cores are busy.

@@ -30,6 +30,7 @@ mod steps;
 pub mod stop;
 pub mod threads;
 pub mod tls;
+pub mod workers;
 
 #[cfg(test)]
 mod testing;

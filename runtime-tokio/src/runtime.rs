@@ -100,6 +100,14 @@ impl Runtime for Tokio {
         self.0.reactors.pick().spawn(task);
     }
 
+    fn spawn_consensus(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.reactors.consensus().spawn(task);
+    }
+
+    fn spawn_worker(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        crate::workers::spawn(task);
+    }
+
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         if let Err(error) = threads::pinned(name, task) {
             fatal(&Fault(format!("cannot start the thread {name}: {error}")));

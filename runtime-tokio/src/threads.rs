@@ -1,7 +1,9 @@
-//! Threads: reactors carry connections, the replica and small tasks; the log writer and other tasks that may block have
-//! threads of their own.
+//! Threads: reactors serve client connections, the consensus thread runs the core and the peer links, and tasks that may
+//! block, such as the WAL writer, have dedicated threads. `workers` has the threads for heavy requests.
 //!
 //! Each reactor is a single-threaded runtime. Measurements showed it faster than tokio's work stealing.
+use crate::log::fatal;
+use detcd_driver::Fault;
 use std::{
     future::{Future, pending},
     io,
@@ -14,8 +16,7 @@ use std::{
 };
 use tokio::{
     runtime::{Builder, Handle},
-    sync::{Semaphore, oneshot},
-    task::spawn_blocking,
+    sync::oneshot,
     time::sleep,
 };
 
@@ -41,6 +42,8 @@ pub async fn keep_tidy() {
 pub struct Reactors {
     handles: Vec<Handle>,
     next: AtomicUsize,
+    /// Started on first use: a proxy has no core.
+    consensus: OnceLock<(Handle, oneshot::Sender<()>)>,
     _stop: Vec<oneshot::Sender<()>>,
 }
 
@@ -51,21 +54,18 @@ impl Reactors {
     }
 
     pub fn start(count: usize) -> io::Result<Reactors> {
-        let (mut handles, mut stops) = (Vec::new(), Vec::new());
-        for number in 0..count.max(1) {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            runtime.spawn(keep_tidy());
-            let (stop, stopped) = oneshot::channel::<()>();
-            handles.push(runtime.handle().clone());
-            stops.push(stop);
-            thread::Builder::new().name(format!("reactor-{number}")).spawn(move || {
-                // An error means that `Reactors` was dropped.
-                runtime.block_on(stopped).ok();
-                // Does not wait for a hanging name lookup.
-                runtime.shutdown_background();
-            })?;
-        }
-        Ok(Reactors { handles, next: AtomicUsize::new(0), _stop: stops })
+        let started = (0..count.max(1)).map(|number| start_reactor(format!("reactor-{number}")));
+        let (handles, stops) = started.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
+        Ok(Reactors { handles, next: AtomicUsize::new(0), consensus: OnceLock::new(), _stop: stops })
+    }
+
+    /// The thread of the core and the peer links. No client connection is served on it, at any number of CPUs.
+    pub fn consensus(&self) -> &Handle {
+        let start = || {
+            start_reactor("consensus".to_string())
+                .unwrap_or_else(|error| fatal(&Fault(format!("cannot start the thread consensus: {error}"))))
+        };
+        &self.consensus.get_or_init(start).0
     }
 
     /// The next reactor, round robin.
@@ -79,7 +79,21 @@ impl Reactors {
     }
 }
 
-/// Runs a task on a thread of its own.
+/// Starts a single-threaded runtime with sockets and timers. The thread exits when the sender is dropped.
+fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender<()>)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    runtime.spawn(keep_tidy());
+    let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
+    thread::Builder::new().name(name).spawn(move || {
+        // An error means that the sender was dropped.
+        runtime.block_on(stopped).ok();
+        // Does not wait for a hanging name lookup.
+        runtime.shutdown_background();
+    })?;
+    Ok((handle, stop))
+}
+
+/// Runs a task on a dedicated thread.
 pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
     runtime.spawn(keep_tidy());
@@ -98,25 +112,6 @@ pub fn lower_priority() {
     }
 }
 
-/// Work on more bytes than this would hold up the other connections of a reactor.
-const SHORT_BYTES_MAX: usize = 64 * 1024;
-
-/// Limits how many jobs run on other threads at once. More would compete with the core and the log, and hold more memory.
-static PERMITS: Semaphore = Semaphore::const_new(4);
-
-/// Does work that takes time in proportion to this many bytes: at once if there are few, else on another thread.
-pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    if bytes <= SHORT_BYTES_MAX {
-        return work();
-    }
-    let permit = PERMITS.acquire().await.expect("nothing closes it");
-    let work = move || {
-        let _place = permit;
-        work()
-    };
-    spawn_blocking(work).await.expect("the work does not panic, and is not cancelled")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,7 +121,7 @@ mod tests {
     fn tasks_run_on_the_chosen_thread() {
         let reactors = Reactors::start(2).unwrap();
         let (sender, receiver) = mpsc::channel();
-        for handle in [reactors.pick(), reactors.pick(), reactors.first()] {
+        for handle in [reactors.pick(), reactors.pick(), reactors.first(), reactors.consensus()] {
             let sender = sender.clone();
             handle.spawn(async move { sender.send(thread::current().name().map(str::to_string)).unwrap() });
         }
@@ -136,8 +131,8 @@ mod tests {
             say_pinned.send(thread::current().name().map(str::to_string)).unwrap();
         })
         .unwrap();
-        let mut names: Vec<_> = (0..4).map(|_| receiver.recv().unwrap().unwrap()).collect();
+        let mut names: Vec<_> = (0..5).map(|_| receiver.recv().unwrap().unwrap()).collect();
         names.sort();
-        assert_eq!(names, ["alone", "reactor-0", "reactor-0", "reactor-1"]);
+        assert_eq!(names, ["alone", "consensus", "reactor-0", "reactor-0", "reactor-1"]);
     }
 }

@@ -15,7 +15,7 @@ use std::{
     path::PathBuf,
     sync::Arc,
 };
-use tokio::net::TcpSocket;
+use tokio::{net::TcpSocket, runtime::Handle};
 
 /// Length of the accept queue; the system's limit may be lower.
 const BACKLOG: u32 = 4096;
@@ -148,13 +148,13 @@ fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)?.into_std()
 }
 
-/// Binds the Unix sockets among these URLs.
+/// Binds the Unix sockets among these URLs, and registers them with this reactor.
 pub fn sockets(
     urls: &[String],
     tls: Option<&Arc<Tls>>,
-    reactors: &Reactors,
+    reactor: &Handle,
 ) -> Result<Vec<(Listener, Security)>, String> {
-    let _inside = reactors.first().enter();
+    let _inside = reactor.enter();
     let files: BTreeMap<PathBuf, bool> = urls.iter().filter_map(|url| socket::unix_path(url)).collect();
     let bind = |(file, is_secure): (&PathBuf, &bool)| {
         let security = tls.filter(|_| *is_secure).cloned().map_or(Security::Plain, Security::Tls);
@@ -163,12 +163,9 @@ pub fn sockets(
     files.iter().map(bind).collect()
 }
 
-/// The bound TCP sockets, for this process's reactors.
-pub fn asynchronous(
-    places: &[BoundSocket],
-    reactors: &Reactors,
-) -> Result<Vec<(Listener, Security)>, String> {
-    let _inside = reactors.first().enter();
+/// The bound TCP sockets, registered with this reactor.
+pub fn asynchronous(places: &[BoundSocket], reactor: &Handle) -> Result<Vec<(Listener, Security)>, String> {
+    let _inside = reactor.enter();
     let asynchronous = |place: &BoundSocket| {
         let listener = place.socket.try_clone()?;
         listener.set_nonblocking(true)?;

@@ -82,10 +82,10 @@ pub async fn start(
     // Needs the directory's lock: binding replaces the sockets of a running member.
     let certificates = &listeners.certificates;
     let (client_tls, peer_tls) = (certificates.client.as_ref(), certificates.peer.as_ref());
-    let peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, &reactors)?;
-    let client_sockets = sockets(&settings.listen_client_urls, client_tls, &reactors)?;
-    let client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, &reactors)?;
-    let metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, &reactors)?;
+    let peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, reactors.consensus())?;
+    let client_sockets = sockets(&settings.listen_client_urls, client_tls, reactors.first())?;
+    let client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, reactors.first())?;
+    let metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, reactors.first())?;
     // The driver's errors have placeholders for paths and URLs.
     let located = |fault: Fault| {
         let urls = settings.advertise_peer_urls.join(",");
@@ -109,7 +109,9 @@ pub async fn start(
     let (stop, stopping) = stop::stop();
     let (opener, opening) = net::opening();
     let mut peers = Vec::new();
-    for (listener, security) in asynchronous(&listeners.peer, &reactors)?.into_iter().chain(peer_sockets) {
+    for (listener, security) in
+        asynchronous(&listeners.peer, reactors.consensus())?.into_iter().chain(peer_sockets)
+    {
         let address = listener.to_string();
         peers.push((address, serve_peers(listener, security, opening.clone(), stopping.clone())));
     }
@@ -150,7 +152,7 @@ pub async fn start(
     if forcing.is_due {
         tracing::warn!("forced a new one-member cluster from the existing data");
     }
-    let net = Net::new(identity, dialer, reactors.first().clone());
+    let net = Net::new(identity, dialer, reactors.consensus().clone());
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
     let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);
@@ -167,7 +169,7 @@ pub async fn start(
     opener.open(net.clone(), node.clone());
     let serve = |(address, serving)| {
         tracing::info!(address, "serving peer traffic");
-        reactors.first().spawn(serving)
+        reactors.consensus().spawn(serving)
     };
     let peers = peers.into_iter().map(serve).collect();
     tracing::info!(
@@ -191,9 +193,10 @@ pub async fn start(
         let handler = Handler::new(services.clone(), settings.access.clone(), metrics.clone(), kind);
         handler.with_v2(v2.clone())
     };
-    let client_listeners = asynchronous(&listeners.client, &reactors)?.into_iter().chain(client_sockets);
+    let client_listeners =
+        asynchronous(&listeners.client, reactors.first())?.into_iter().chain(client_sockets);
     let http_listeners =
-        asynchronous(&listeners.client_http, &reactors)?.into_iter().chain(client_http_sockets);
+        asynchronous(&listeners.client_http, reactors.first())?.into_iter().chain(client_http_sockets);
     let is_split = !settings.listen_client_http_urls.is_empty();
     let for_clients = if is_split { Traffic::Grpc } else { Traffic::All };
     let all = client_listeners.map(|listener| (listener, for_clients));
@@ -240,7 +243,7 @@ pub async fn start(
         }));
     }
     for (listener, security) in
-        asynchronous(&listeners.metrics, &reactors)?.into_iter().chain(metrics_sockets)
+        asynchronous(&listeners.metrics, reactors.first())?.into_iter().chain(metrics_sockets)
     {
         tracing::info!(address = %listener, "serving metrics");
         let (handler, connection_reactors) = (handler(Kind::Metrics), reactors.clone());

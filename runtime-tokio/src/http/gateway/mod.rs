@@ -10,7 +10,7 @@ mod streams;
 
 use crate::{
     grpc::{Services, api},
-    percent, threads,
+    percent, workers,
 };
 use bytes::Bytes;
 use call::Replies;
@@ -104,7 +104,7 @@ async fn start_call<B: RequestBody>(
             true => Bytes::new(),
             false => {
                 let input = method.input();
-                let converted = threads::work_on(body.len(), move || json::to_wire(&input, &body)).await;
+                let converted = workers::work_on(body.len(), move || json::to_wire(&input, &body)).await;
                 converted.map_err(Status::invalid_argument)?
             }
         };
@@ -122,7 +122,7 @@ async fn start_call<B: RequestBody>(
     // The final status decides whether the call succeeded.
     replies.next().await.transpose()?;
     let output = method.output();
-    let json = threads::work_on(message.len(), move || json::from_wire(&output, message)).await;
+    let json = workers::work_on(message.len(), move || json::from_wire(&output, message)).await;
     let json = json.map_err(Status::internal)?;
     Ok(with_inner_type(typed(StatusCode::OK, Body::new(Full::from(json)))))
 }

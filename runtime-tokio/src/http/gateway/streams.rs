@@ -4,7 +4,7 @@ use super::{
     error::error_line,
     json::{self, Objects, SizeMax},
 };
-use crate::{Running, threads};
+use crate::{Running, workers};
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use prost_reflect::MessageDescriptor;
@@ -136,7 +136,7 @@ impl Body for Lines {
 
 async fn next_line(message: MessageDescriptor, reply: Result<Bytes, Status>) -> Result<Bytes, Status> {
     let reply = reply?;
-    threads::work_on(reply.len(), move || result_line(&message, reply)).await
+    workers::work_on(reply.len(), move || result_line(&message, reply)).await
 }
 
 fn result_line(message: &MessageDescriptor, reply: Bytes) -> Result<Bytes, Status> {
