@@ -33,6 +33,7 @@ pub mod lease;
 pub mod limits;
 pub mod line;
 pub mod memory;
+pub mod meter;
 pub mod note;
 mod old_names;
 pub mod query;

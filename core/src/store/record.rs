@@ -3,7 +3,7 @@ use super::{
     cold::Block,
     head::{self, BEFORE_KEY, HOT_BYTES, Head, Meta, RowFacts},
 };
-use crate::{crc32c, varint};
+use crate::{crc32c, meter, varint};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::{Buf, Bytes};
 use core::{fmt, hint::black_box, ops::Range};
@@ -191,7 +191,9 @@ impl Record {
     /// The row, if it is the encoding of this pair.
     #[inline]
     pub(super) fn row(&self, in_order: bool) -> Option<Row<'_>> {
-        self.unverified_row(in_order).filter(|row| row.sum.is_some()).map(Row::verified)
+        let row = self.unverified_row(in_order).filter(|row| row.sum.is_some())?;
+        meter::bytes(row.value.len());
+        Some(row.verified())
     }
 
     /// Whether the value is [`LARGE`].
@@ -248,10 +250,12 @@ impl Record {
     /// # Panics
     /// With [`CHANGED_VALUE`], if it has changed.
     pub fn value(&self) -> &[u8] {
-        match self.unverified_row(false).map(Row::verified) {
+        let value = match self.unverified_row(false).map(Row::verified) {
             Some(row) => &row.bytes[row.value],
             None => self.unverified_value(),
-        }
+        };
+        meter::bytes(value.len());
+        value
     }
 
     /// The value for its address, or after it was verified.

@@ -76,6 +76,9 @@ const CORE_WORDS: &[(&str, &str)] = &[
     ("tracing", "core returns a Note"),
 ];
 
+/// Uses a thread-local of `std`, behind a feature that only the simulator enables.
+const METER: &str = "core/src/meter.rs";
+
 const DRIVER_WORDS: &[(&str, &str)] = &[
     ("tokio", "the driver runs on any Runtime"),
     ("tonic", "the driver handles messages, not gRPC"),
@@ -106,7 +109,9 @@ fn attributes(tree: &Tree, report: Report) {
 
 fn core_words(tree: &Tree, report: Report) {
     for source in files(tree, "core/src/") {
-        words(source, &source.shipped, CORE_WORDS, report);
+        let is_allowed = |word: &str| word == "std" && source.path == METER;
+        let forbidden: Vec<_> = CORE_WORDS.iter().copied().filter(|(word, _)| !is_allowed(word)).collect();
+        words(source, &source.shipped, &forbidden, report);
         for (number, line) in source.shipped.lines().enumerate() {
             if has_float_literal(line) {
                 report(&source.path, number + 1, "no floats in decisions".to_owned());

@@ -6,6 +6,7 @@ use super::{
     Counted, Key, Probe,
     node::{Child, LeafPosition, Measure, Node},
 };
+use crate::meter;
 
 pub struct Iter<'a, K: Key, V> {
     root: &'a Node<K, V>,
@@ -87,6 +88,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
     where
         V: Counted,
     {
+        meter::records(1);
         let rank = (self.size)(self.root.rank(&before));
         if rank > self.next {
             self.next = rank.min(self.end);
@@ -102,6 +104,7 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
         if self.next == self.end {
             return None;
         }
+        meter::records(1);
         let in_leaf = self.front.and_then(|(leaf, from)| {
             let at = from + (self.first_seen)(&leaf.values[from..])?;
             Some((leaf, at))
@@ -131,6 +134,7 @@ impl<K: Key, V> DoubleEndedIterator for Iter<'_, K, V> {
         if self.next == self.end {
             return None;
         }
+        meter::records(1);
         self.end -= 1;
         let in_leaf = self.back.and_then(|(leaf, upto)| {
             let at = (self.last_seen)(&leaf.values[..upto])?;

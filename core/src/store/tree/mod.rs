@@ -6,6 +6,7 @@
 //! and finding the n-th entry are walks down the tree.
 //!
 //! A *cut* ([`Probe`]) is a position between entries; intervals are given by two cuts.
+use crate::meter;
 use alloc::{sync::Arc, vec::Vec};
 use core::{borrow::Borrow, fmt};
 
@@ -88,6 +89,7 @@ impl<K: Key, V> Tree<K, V> {
 
     /// The last entry before a cut.
     pub fn floor(&self, upto: impl Probe<K>) -> Option<(&K, &V)> {
+        meter::records(1);
         self.root.floor(&upto)
     }
 
@@ -115,11 +117,13 @@ impl<K: Key, V> Tree<K, V> {
 impl<K: Key, V: Counted> Tree<K, V> {
     /// The number of entries before a cut.
     pub fn rank(&self, before: impl Probe<K>) -> usize {
+        meter::records(1);
         self.root.rank(&before).items
     }
 
     /// The entry with `rank` entries before it.
     pub fn nth(&self, rank: usize) -> Option<(&K, &V)> {
+        meter::records(1);
         (rank < self.len()).then(|| {
             let (leaf, at) = self.root.select_item(rank);
             leaf.entry(at)
@@ -128,6 +132,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
 
     /// The number of counted entries before a cut.
     pub fn rank_counted(&self, before: impl Probe<K>) -> usize {
+        meter::records(1);
         self.root.rank(&before).counted
     }
 
@@ -154,6 +159,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Like [`Tree::insert`]. If the key is new, `edit` may change the value of the entry before it.
     pub fn insert_after(&mut self, key: K, value: V, edit: impl FnOnce(&K, &mut V)) -> Option<V> {
+        meter::records(1);
         let path = self.root.guess(&search::Behind(&key)).map(|(_, path)| path);
         let inserted = Node::insert(&mut self.root, key, value, path, true, edit);
         if let Some(split) = inserted.split {
@@ -175,6 +181,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Removes the last entry before a cut.
     pub fn remove_floor(&mut self, upto: impl Probe<K>) -> Option<(K, V)> {
+        meter::records(1);
         let removed = Node::remove(&mut self.root, &upto)?;
         while let Some(child) = self.root.only_child() {
             self.root = child;
@@ -189,6 +196,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         let (leaf, from) = self.root.select_item(rank);
         let keys = leaf.keys.iter().enumerate().skip(from).take(most);
         let visited = keys.len();
+        meter::records(visited);
         keys.clone().for_each(|(_, key)| key.fetch());
         let replacements: Vec<(usize, K)> =
             keys.filter_map(|(at, key)| Some((at, equal(key, &leaf.values[at])?))).collect();

@@ -1,0 +1,59 @@
+//! Counts work where it is done, so that the simulator can charge time for it and check its bounds.
+//!
+//! The trees count each search, edit and step of an iterator, and a record counts its value when it hands it out. Code
+//! that loops over data it has already collected (sorting, encoding, fan-out) calls [`records`] or [`bytes`] itself.
+//!
+//! Without the feature `meter`, which only the simulator enables, these calls compile to nothing. Nothing in a member
+//! reads the count, so it cannot influence a decision.
+
+/// An amount of work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Work {
+    pub records: u64,
+    pub bytes: u64,
+}
+
+/// Counts `n` visited records, or steps of similar cost.
+#[inline(always)]
+pub fn records(n: usize) {
+    count(Work { records: n as u64, bytes: 0 });
+}
+
+/// Counts `n` bytes that are read, copied or compared.
+#[inline(always)]
+pub fn bytes(n: usize) {
+    count(Work { records: 0, bytes: n as u64 });
+}
+
+#[cfg(not(feature = "meter"))]
+#[inline(always)]
+fn count(_work: Work) {}
+
+#[cfg(feature = "meter")]
+use counter::count;
+#[cfg(feature = "meter")]
+pub use counter::replace;
+
+#[cfg(feature = "meter")]
+mod counter {
+    extern crate std;
+    use super::Work;
+    use core::cell::Cell;
+
+    std::thread_local! {
+        static COUNT: Cell<Work> = const { Cell::new(Work { records: 0, bytes: 0 }) };
+    }
+
+    #[inline]
+    pub fn count(work: Work) {
+        let Work { records, bytes } = COUNT.get();
+        COUNT
+            .set(Work { records: records.wrapping_add(work.records), bytes: bytes.wrapping_add(work.bytes) });
+    }
+
+    /// Sets the count of this thread, and returns the previous one.
+    #[inline]
+    pub fn replace(count: Work) -> Work {
+        COUNT.replace(count)
+    }
+}
