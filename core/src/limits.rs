@@ -124,6 +124,10 @@ limits! {
     lease_renewals_in_flight: 1 << 14, at least 8;
     /// Renewals that a follower forwards to the leader in one call.
     lease_renewals_forwarded: 4096, at least 8;
+    /// Such calls that are in flight together. While they are, the next batch fills.
+    lease_renewal_batches: 4, at least 1;
+    /// Calls with a single renewal that are in flight together, to a leader that takes no batches.
+    lease_renewal_calls: 256, at least 4;
 }
 
 /// One of the [`Limits`], for programs that treat all alike.

@@ -1,4 +1,5 @@
 //! The latest state that the core has published. Readers take it without entering the main loop.
+use crate::leadership::{CurrentLeadership, Leadership};
 use detcd_core::StateUpdate;
 use std::{
     future::{Future, poll_fn},
@@ -14,11 +15,13 @@ struct Inner {
     latest: RwLock<Arc<StateUpdate>>,
     /// Tasks that wait for a condition, for example during start and stop.
     waiting: Mutex<Vec<Waker>>,
+    leadership: CurrentLeadership,
 }
 
 impl LatestState {
     pub fn new(first: Arc<StateUpdate>) -> LatestState {
-        LatestState(Arc::new(Inner { latest: RwLock::new(first), waiting: Mutex::default() }))
+        let leadership = CurrentLeadership::new(&first);
+        LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), waiting: Mutex::default() }))
     }
 
     /// `tell` shows the update to others. Readers wait meanwhile, so none of them reads an older state than was shown.
@@ -26,6 +29,7 @@ impl LatestState {
         let before = {
             let mut latest = self.0.latest.write().expect("nothing panics while it holds this lock");
             tell(&update);
+            self.0.leadership.update(&latest, &update);
             std::mem::replace(&mut *latest, update)
         };
         drop(before);
@@ -34,6 +38,10 @@ impl LatestState {
         for waker in waiting {
             waker.wake();
         }
+    }
+
+    pub fn leadership(&self) -> Leadership {
+        self.0.leadership.get()
     }
 
     pub fn latest(&self) -> Arc<StateUpdate> {

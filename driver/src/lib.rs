@@ -21,6 +21,7 @@ mod front;
 mod image;
 mod latch;
 mod latest_state;
+mod leadership;
 mod log_writer;
 mod mailbox;
 mod memory;
@@ -53,7 +54,7 @@ pub use front::{
     election::Observation,
     health::Probe,
     kv::RangePieces,
-    renewals::*,
+    renewals::{KeepAliveReplies, KeepAliveRequests},
     watch::{WatchReplies, WatchRequests},
 };
 pub use log_writer::DISK_FULL;

@@ -6,7 +6,7 @@ use crate::{
     corruption,
     credentials::{Authentication, Caller, Credentials},
     effect_executor::EffectExecutor,
-    front::renewals::Renewals,
+    front::{renewal_dispatch, renewals::Renewals},
     latch::Latch,
     latest_state::LatestState,
     log_writer::{self, LogWriter},
@@ -62,7 +62,6 @@ pub(crate) struct Inner<R: Runtime> {
     pub archiver: Option<Arc<Archiver>>,
     #[allow(dead_code)]
     pub pool: Pool,
-    #[allow(dead_code)]
     pub renewals: Renewals,
 }
 
@@ -217,7 +216,7 @@ async fn assemble<R: Runtime>(
         reserved: AtomicU64::default(),
         archiver,
         pool: Pool::new(&limits),
-        renewals: Renewals::new(&limits),
+        renewals: Renewals::default(),
     });
     let node = Node(inner, Caller::default());
     let executor = EffectExecutor {
@@ -262,6 +261,7 @@ async fn assemble<R: Runtime>(
     let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
     let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
     rt.spawn_pinned("log-writer", log_writer::run(writer, open));
+    rt.spawn("renewals", renewal_dispatch::run(node.clone()));
     rt.spawn("versions", versions::run(node.clone(), executor.versions.clone()));
     if corruption::is_wanted(node.config()) {
         rt.spawn("corruption", corruption::run(node.clone()));

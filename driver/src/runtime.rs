@@ -233,6 +233,8 @@ pub enum Arrival {
 pub enum PeerCall {
     /// `POST /leases`
     KeepAlive(pb::LeaseKeepAliveRequest),
+    /// `POST /leases/batch`: renews these leases. etcd has no such path and answers 404.
+    Renew(Vec<i64>),
     /// `POST /leases/internal`
     TimeToLive(leasepb::LeaseInternalRequest),
     /// `GET /version`
@@ -253,6 +255,8 @@ pub enum PeerAnswer {
     /// The members after the promotion, ascending by id.
     Promoted(Vec<Member>),
     KeepAlive(pb::LeaseKeepAliveResponse),
+    /// The TTL of each lease, in request order: 0 for an unknown lease, `None` if the leader has no result yet.
+    Renewed(Vec<Option<i64>>),
     TimeToLive(leasepb::LeaseInternalResponse),
     Version(Versions),
     HashKv(pb::HashKvResponse),

@@ -93,7 +93,15 @@ const RULES: &[Rule] = &[
     Rule {
         package: "detcd-driver",
         all_features: true,
-        may_declare: Some(&["detcd-archive", "detcd-core", "detcd-proto", "bytes", "prost", "sha2"]),
+        may_declare: Some(&[
+            "detcd-archive",
+            "detcd-core",
+            "detcd-proto",
+            "bytes",
+            "futures-util",
+            "prost",
+            "sha2",
+        ]),
         never_declares: &[],
         never: &["hyper", "rand", "getrandom", "log", "tracing"],
         never_in_tests: RUNTIMES,

@@ -44,6 +44,10 @@ pub fn answer(call: PeerCall) -> Result<PeerAnswer, CallFailed> {
             3 => Err(CallFailed::Refused),
             id => Ok(PeerAnswer::KeepAlive(pb::LeaseKeepAliveResponse { header: None, id, ttl: 7 })),
         },
+        PeerCall::Renew(leases) if leases.is_empty() => Err(CallFailed::NotFound),
+        PeerCall::Renew(leases) => {
+            Ok(PeerAnswer::Renewed(leases.into_iter().map(|id| (id >= 0).then_some(id)).collect()))
+        }
         PeerCall::TimeToLive(request) => match request.lease_time_to_live_request {
             None => Err(CallFailed::NotFound),
             Some(asked) => Ok(PeerAnswer::TimeToLive(time_to_live(&asked))),
@@ -211,6 +215,8 @@ pub async fn calls<R: Runtime>(group: &[Participant<R>]) {
         keep_alive(2),
         keep_alive(3),
         keep_alive(i64::MAX),
+        PeerCall::Renew(Vec::new()),
+        PeerCall::Renew(vec![7, i64::MIN, 0, i64::MAX, -1]),
         time_left(None),
         time_left(Some(pb::LeaseTimeToLiveRequest::default())),
         time_left(Some(asked)),

@@ -1,5 +1,5 @@
 //! The Cluster service: list, add, remove, update and promote members.
-use super::{answer, lease::RETRY_PAUSE};
+use super::answer;
 use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime};
 use detcd_core::{ClientError, Input, Member as Peer, MemberChange, MemberId, Order, StateUpdate, urls};
 use detcd_proto::etcdserverpb::{
@@ -95,14 +95,15 @@ impl<R: Runtime> Node<R> {
         // A request whose answer was lost may have promoted it, or may still do so.
         let mut may_be_done = false;
         while rt.now() < deadline {
-            let leader = self.latest().raft_status.leader;
-            let outcome = match leader {
+            let leadership = self.0.latest_state.leadership();
+            let outcome = match leadership.leader {
                 Some(leader) if leader == self.config().me.id => {
                     self.promote_here(id).await.map(|members| members.to_vec())
                 }
                 Some(leader) => {
                     let token = self.1.token().map(str::to_string);
-                    match rt.net().call(leader, PeerCall::Promote { id, token }).await {
+                    let call = rt.net().call(leader, PeerCall::Promote { id, token });
+                    match leadership.changed.or_open(call).await.unwrap_or(Err(CallFailed::Unreachable)) {
                         Ok(PeerAnswer::Promoted(members)) => Ok(members),
                         Err(CallFailed::NotFound) => Err(ClientError::MemberNotFound),
                         Err(CallFailed::NotLearner) => Err(ClientError::MemberNotLearner),
@@ -131,7 +132,7 @@ impl<R: Runtime> Node<R> {
                 }
                 outcome => return outcome,
             }
-            if self.0.stopping.or_open(rt.sleep_until(rt.now() + RETRY_PAUSE)).await.is_none() {
+            if !self.pause_before_retry(&leadership).await {
                 break;
             }
         }

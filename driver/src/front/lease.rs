@@ -1,13 +1,13 @@
 //! The Lease service. Grants and revocations go through the log. Only the leader counts the remaining time, so
 //! renewals and TimeToLive are forwarded to it.
 use super::answer;
-use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime};
+use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, leadership::Leadership};
 use detcd_core::{ClientError, Input, Reply, Span, quota};
 use detcd_proto::{
     etcdserverpb::{
-        InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
-        LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
-        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+        InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
+        LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+        LeaseTimeToLiveResponse,
     },
     leasepb::LeaseInternalRequest,
 };
@@ -34,21 +34,14 @@ impl<R: Runtime> Node<R> {
         answer!(self.propose(request).await, LeaseRevoke)
     }
 
-    /// Renews a lease once. The answer for an unknown lease has a TTL of 0.
-    pub async fn lease_keep_alive(
-        &self,
-        request: LeaseKeepAliveRequest,
-    ) -> Result<LeaseKeepAliveResponse, ClientError> {
+    /// Checks a renewal, and returns its response without the TTL. The header is older than the renewal, so that no
+    /// client sees a successful renewal at a revision after the revocation.
+    pub(super) async fn admit_renewal(&self, id: i64) -> Result<LeaseKeepAliveResponse, ClientError> {
         self.require_non_learner()?;
         let (who, update) = self.principal().await?;
         update.view.auth.permit_known(&who)?;
-        update.view.auth.permit_lease_change(&who, &update.view.leases, request.id)?;
-        let header = self.header(&update);
-        let ttl = match self.ask_leader(PeerCall::KeepAlive(request)).await? {
-            Some(PeerAnswer::KeepAlive(response)) => response.ttl,
-            _ => 0,
-        };
-        Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
+        update.view.auth.permit_lease_change(&who, &update.view.leases, id)?;
+        Ok(LeaseKeepAliveResponse { header: self.header(&update), id, ttl: 0 })
     }
 
     /// The answer for an unknown lease has a TTL of −1.
@@ -103,19 +96,35 @@ impl<R: Runtime> Node<R> {
         Ok(LeaseLeasesResponse { header, leases })
     }
 
-    pub(super) async fn renew(&self, lease: i64) -> Result<LeaseKeepAliveResponse, ClientError> {
-        let renewed: LeaseKeepAliveResponse =
-            answer!(self.0.pending.ask(|ticket| Input::KeepAlive { ticket, lease }).await, KeepAlive)?;
-        self.0.meters.leases_renewed.add(u64::from(renewed.ttl > 0));
-        Ok(renewed)
-    }
-
+    /// The leader's part of TimeToLive. `None` for an unknown lease.
     pub(super) async fn remaining(
         &self,
         lease: i64,
-        keys: bool,
-    ) -> Result<LeaseTimeToLiveResponse, ClientError> {
-        answer!(self.0.pending.ask(|ticket| Input::TimeToLive { ticket, lease, keys }).await, TimeToLive)
+        with_keys: bool,
+    ) -> Result<Option<LeaseTimeToLiveResponse>, ClientError> {
+        // The core would copy the keys on the consensus thread.
+        let asked = self.0.pending.ask(|ticket| Input::TimeToLive { ticket, lease, keys: false });
+        let mut response: LeaseTimeToLiveResponse = answer!(asked.await, TimeToLive)?;
+        if response.ttl == -1 && response.granted_ttl == 0 {
+            return Ok(None);
+        }
+        if with_keys {
+            let update = self.latest();
+            let Some(lease) = update.view.leases.get(lease) else { return Ok(None) };
+            response.keys = lease.keys().cloned().collect();
+        }
+        Ok(Some(response))
+    }
+
+    /// The error of a call that did not reach a leader in time.
+    pub(super) fn leader_timeout(&self) -> ClientError {
+        self.require_leader().err().unwrap_or(ClientError::Timeout)
+    }
+
+    /// Pauses before the next attempt to reach the leader, until `leadership` changes at most. False if the member stops.
+    pub(super) async fn pause_before_retry(&self, leadership: &Leadership) -> bool {
+        let pause = self.0.rt.sleep_until(self.0.rt.now() + RETRY_PAUSE);
+        self.0.stopping.or_open(leadership.changed.or_open(pause)).await.is_some()
     }
 
     /// Asks the leader, which may be this member, and repeats that until the request times out. None if the leader
@@ -124,24 +133,22 @@ impl<R: Runtime> Node<R> {
         let rt = &self.0.rt;
         let deadline = rt.now() + self.config().request_timeout();
         loop {
-            let leader = self.latest().raft_status.leader;
-            if let Some(leader) = leader {
-                let answer = if leader == self.config().me.id {
-                    self.peer(call.clone()).await
-                } else {
-                    rt.net().call(leader, call.clone()).await
-                };
-                match answer {
-                    Ok(answer) => return Ok(Some(answer)),
-                    Err(CallFailed::NotFound) => return Ok(None),
-                    // That member does not lead, or did not answer. Try again.
-                    Err(_) => {}
-                }
+            let leadership = self.0.latest_state.leadership();
+            let answer = match leadership.leader {
+                Some(leader) if leader == self.config().me.id => Some(self.peer(call.clone()).await),
+                Some(leader) => leadership.changed.or_open(rt.net().call(leader, call.clone())).await,
+                None => None,
+            };
+            match answer {
+                Some(Ok(answer)) => return Ok(Some(answer)),
+                Some(Err(CallFailed::NotFound)) => return Ok(None),
+                // That member does not lead, or did not answer. Try again.
+                Some(Err(_)) | None => {}
             }
             if rt.now() >= deadline {
-                return Err(if leader.is_some() { ClientError::Timeout } else { ClientError::NoLeader });
+                return Err(self.leader_timeout());
             }
-            if self.0.stopping.or_open(rt.sleep_until(rt.now() + RETRY_PAUSE)).await.is_none() {
+            if !self.pause_before_retry(&leadership).await {
                 return Err(ClientError::Stopped);
             }
         }

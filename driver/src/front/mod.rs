@@ -10,6 +10,7 @@ mod local_client;
 pub mod lock;
 pub mod maintenance;
 pub mod peer;
+pub mod renewal_dispatch;
 pub mod renewals;
 pub mod snapshot;
 pub mod watch;

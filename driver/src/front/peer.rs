@@ -1,7 +1,10 @@
 //! Requests of peers outside Raft.
 use crate::{CallFailed, Caller, Node, PeerAnswer, PeerCall, Runtime, Versions};
 use detcd_core::{ClientError, version};
-use detcd_proto::{etcdserverpb::HashKvResponse, leasepb::LeaseInternalResponse};
+use detcd_proto::{
+    etcdserverpb::{HashKvResponse, LeaseKeepAliveResponse},
+    leasepb::LeaseInternalResponse,
+};
 
 impl<R: Runtime> Node<R> {
     pub async fn peer(&self, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
@@ -25,20 +28,24 @@ impl<R: Runtime> Node<R> {
                 let sums = self.0.inbound_streams.partial_sums(&self.0.rt, (term, index)).await;
                 sums.map(PeerAnswer::Draft).ok_or(CallFailed::NotFound)
             }
-            PeerCall::KeepAlive(request) => match self.renew(request.id).await {
-                Ok(response) if response.ttl == 0 => Err(CallFailed::NotFound),
-                Ok(response) => Ok(PeerAnswer::KeepAlive(response)),
-                Err(error) => Err(failed(&error)),
-            },
+            PeerCall::KeepAlive(request) => {
+                let header = self.header(&self.latest());
+                match self.renew_for_peer(&[request.id]).await?[..] {
+                    [Some(0)] => Err(CallFailed::NotFound),
+                    [Some(ttl)] => {
+                        Ok(PeerAnswer::KeepAlive(LeaseKeepAliveResponse { header, id: request.id, ttl }))
+                    }
+                    _ => Err(CallFailed::TimedOut),
+                }
+            }
+            PeerCall::Renew(leases) => self.renew_for_peer(&leases).await.map(PeerAnswer::Renewed),
             PeerCall::TimeToLive(request) => {
                 let request = request.lease_time_to_live_request.ok_or(CallFailed::Refused)?;
                 match self.remaining(request.id, request.keys).await {
-                    Ok(response) if response.ttl == -1 && response.granted_ttl == 0 => {
-                        Err(CallFailed::NotFound)
+                    Ok(None) => Err(CallFailed::NotFound),
+                    Ok(lease_time_to_live_response) => {
+                        Ok(PeerAnswer::TimeToLive(LeaseInternalResponse { lease_time_to_live_response }))
                     }
-                    Ok(response) => Ok(PeerAnswer::TimeToLive(LeaseInternalResponse {
-                        lease_time_to_live_response: Some(response),
-                    })),
                     Err(error) => Err(failed(&error)),
                 }
             }

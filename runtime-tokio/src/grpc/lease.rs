@@ -1,14 +1,18 @@
 //! The keep-alive stream and the list of the Lease service.
 use super::{
     Api, status,
-    stream::{BUFFERED_MAX, ReplySender, ReplyStream, stream_from},
+    stream::{ReplySender, ReplyStream, stream_from},
 };
 use crate::Tokio;
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse,
 };
+use std::pin::pin;
 use tonic::{Request, Status, Streaming};
+
+/// Responses between the driver and the connection. Those that wait there share a DATA frame and a write.
+const RESPONSES_BUFFERED: usize = 256;
 
 pub async fn leases(api: &Api, request: Request<LeaseLeasesRequest>) -> Result<LeaseLeasesResponse, Status> {
     api.node_for(&request).lease_leases().await.map_err(status)
@@ -19,7 +23,7 @@ pub async fn keep_alive(
     request: Request<Streaming<LeaseKeepAliveRequest>>,
 ) -> Result<ReplyStream<LeaseKeepAliveResponse>, Status> {
     let (node, interrupted) = (api.node_for(&request), api.interrupted(&request));
-    Ok(stream_from(BUFFERED_MAX, |sender| renew(node, request.into_inner(), sender), interrupted))
+    Ok(stream_from(RESPONSES_BUFFERED, |sender| renew(node, request.into_inner(), sender), interrupted))
 }
 
 /// Renews leases until the client closes the stream; returns the error that ends it.
@@ -28,15 +32,27 @@ async fn renew(
     mut requests: Streaming<LeaseKeepAliveRequest>,
     answers: ReplySender<LeaseKeepAliveResponse>,
 ) -> Option<Status> {
-    loop {
-        let answer = match requests.message().await {
-            Ok(Some(request)) => node.lease_keep_alive(request).await.map_err(status),
-            Ok(None) => return None,
-            Err(broken) => Err(broken),
-        };
-        match answer {
-            Ok(answer) => answers.send(Ok(answer)).await.ok()?,
-            Err(why) => return Some(why),
+    let (mut renewals, mut replies) = node.keep_alive_stream();
+    let receive = async move {
+        while let Some(request) = requests.message().await? {
+            if !renewals.send(request).await {
+                break;
+            }
         }
+        Ok(())
+    };
+    let mut respond = pin!(async {
+        loop {
+            match replies.next().await? {
+                Ok(response) => answers.send(Ok(response)).await.ok()?,
+                Err(error) => return Some(status(error)),
+            }
+        }
+    });
+    tokio::select! {
+        biased;
+        // The requests before a broken one are answered first.
+        received = receive => respond.await.or(received.err()),
+        error = &mut respond => error,
     }
 }

@@ -9,9 +9,11 @@
 //! | `GET /raft/snapshot/draft/<term>-<index>` | the sender | the checksums of a partly received snapshot |
 //! | `POST /raft/snapshot/from/<byte>-<digest>` | the sender | like `POST /raft/snapshot`, with the rest of the database |
 //! | `GET /version`, `POST /leases`, `/leases/internal`, `/members/promote/<id>`, `/members/hashkv`, `/downgrade/enabled` | any member | requests outside Raft |
+//! | `POST /leases/batch` | a follower | many lease renewals |
 //! | `GET /members`, `/version` | a member that joins or founds a cluster | the member list, the versions |
 //!
-//! The two longer snapshot paths are detcd's own: a real etcd answers 404 and gets the whole database.
+//! The two longer snapshot paths are detcd's own: a real etcd answers 404 and gets the whole database. So is
+//! `/leases/batch`: after a 404, each renewal is a `POST /leases`.
 //!
 //! Messages can be lost, repeated or reordered; Raft tolerates all of it.
 pub mod client;
@@ -28,6 +30,7 @@ mod peer;
 mod post;
 mod probe;
 mod remote;
+mod renewals;
 mod serve;
 mod upload;
 mod version;

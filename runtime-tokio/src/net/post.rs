@@ -5,6 +5,7 @@ use super::{
     local::Local,
     members,
     peer::Peer,
+    renewals,
     version::VersionJson,
 };
 use crate::answer;
@@ -114,6 +115,7 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
     let (promotion, partial);
     let (method, path, body) = match &call {
         PeerCall::KeepAlive(request) => (Method::POST, "/leases", request.encode_to_vec()),
+        PeerCall::Renew(leases) => (Method::POST, renewals::PATH, renewals::write_leases(leases)),
         PeerCall::TimeToLive(request) => (Method::POST, "/leases/internal", request.encode_to_vec()),
         PeerCall::Version => (Method::GET, "/version", Vec::new()),
         PeerCall::HashKv { revision } => {
@@ -139,9 +141,11 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
     let token = token.map(|token| [(header::AUTHORIZATION, token)]);
     let extra: &[_] = match &call {
         PeerCall::KeepAlive(_) | PeerCall::TimeToLive(_) => &PROTOBUF,
-        PeerCall::Version | PeerCall::HashKv { .. } | PeerCall::DowngradeEnabled | PeerCall::Draft { .. } => {
-            &[]
-        }
+        PeerCall::Renew(_)
+        | PeerCall::Version
+        | PeerCall::HashKv { .. }
+        | PeerCall::DowngradeEnabled
+        | PeerCall::Draft { .. } => &[],
         PeerCall::Promote { .. } => token.as_ref().map_or(&[], |token| &token[..]),
     };
     let answer = connection
@@ -177,6 +181,7 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
     match call {
         PeerCall::Promote { .. } => members::read(&body).map(PeerAnswer::Promoted),
         PeerCall::KeepAlive(_) => pb::LeaseKeepAliveResponse::decode(body).map(PeerAnswer::KeepAlive).ok(),
+        PeerCall::Renew(_) => renewals::read_ttls(&body).map(PeerAnswer::Renewed),
         PeerCall::TimeToLive(_) => {
             leasepb::LeaseInternalResponse::decode(body).map(PeerAnswer::TimeToLive).ok()
         }

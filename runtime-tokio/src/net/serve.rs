@@ -9,7 +9,7 @@ use super::{
     opening::Opening,
     peer::LinkMeters,
     post::{FROM_REMOVED, NOT_LEARNER, NOT_READY, PARTIAL_PATH},
-    upload,
+    renewals, upload,
     version::VersionJson,
 };
 use crate::{
@@ -138,7 +138,7 @@ async fn answer(
         }
         "/members" => not_get(&request).unwrap_or_else(|| json(members::write(front.members()))),
         "/version" => version(&front, &request).await,
-        "/leases" | "/leases/internal" => lease(&front, request).await,
+        "/leases" | "/leases/internal" | renewals::PATH => lease(&front, request).await,
         "/members/hashkv" => hash_kv(&net, &front, request).await,
         "/downgrade/enabled" => downgrade_enabled(&front, &request).await,
         _ => match (path.strip_prefix("/raft/stream/"), path.strip_prefix("/members/promote/")) {
@@ -414,19 +414,21 @@ async fn lease(front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
     if request.method() != Method::POST {
         return answer::method_not_allowed("POST");
     }
-    let renewal = request.uri().path() == "/leases";
-    let Ok(body) = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await else {
+    let (head, body) = request.into_parts();
+    let bytes_max = if head.uri.path() == renewals::PATH { renewals::BYTES_MAX } else { REQUEST_BYTES_MAX };
+    let Ok(body) = Limited::new(body, bytes_max).collect().await else {
         return text(StatusCode::BAD_REQUEST, "error reading body");
     };
     let body = body.to_bytes();
-    let call = if renewal {
-        pb::LeaseKeepAliveRequest::decode(body).map(PeerCall::KeepAlive)
-    } else {
-        leasepb::LeaseInternalRequest::decode(body).map(PeerCall::TimeToLive)
+    let call = match head.uri.path() {
+        "/leases" => pb::LeaseKeepAliveRequest::decode(body).map(PeerCall::KeepAlive).ok(),
+        renewals::PATH => renewals::read_leases(&body).map(PeerCall::Renew),
+        _ => leasepb::LeaseInternalRequest::decode(body).map(PeerCall::TimeToLive).ok(),
     };
-    let Ok(call) = call else { return text(StatusCode::BAD_REQUEST, "error unmarshalling request") };
+    let Some(call) = call else { return text(StatusCode::BAD_REQUEST, "error unmarshalling request") };
     let bytes = match front.call(call).await {
         Ok(PeerAnswer::KeepAlive(answer)) => answer.encode_to_vec(),
+        Ok(PeerAnswer::Renewed(ttls)) => renewals::write_ttls(&ttls),
         Ok(PeerAnswer::TimeToLive(answer)) => answer.encode_to_vec(),
         Err(CallFailed::NotFound) => return text(StatusCode::NOT_FOUND, "lease not found"),
         Err(CallFailed::TimedOut) => {

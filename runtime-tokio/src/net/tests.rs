@@ -41,7 +41,7 @@ impl PeerFront for Front {
             }
             PeerCall::KeepAlive(pb::LeaseKeepAliveRequest { id: 2 }) => Err(CallFailed::TimedOut),
             PeerCall::KeepAlive(_) => Err(CallFailed::NotFound),
-            PeerCall::TimeToLive(_) => Err(CallFailed::Refused),
+            PeerCall::TimeToLive(_) | PeerCall::Renew(_) => Err(CallFailed::Refused),
             PeerCall::Promote { id: MemberId(1), .. } => Ok(PeerAnswer::Promoted(self.0.clone())),
             PeerCall::Promote { id: MemberId(2), .. } => Err(CallFailed::NotReady),
             PeerCall::Promote { id: MemberId(3), .. } => Err(CallFailed::NotLearner),
