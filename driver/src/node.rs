@@ -60,7 +60,6 @@ pub(crate) struct Inner<R: Runtime> {
     /// The memory that large requests are about to use, in bytes.
     pub reserved: AtomicU64,
     pub archiver: Option<Arc<Archiver>>,
-    #[allow(dead_code)]
     pub pool: Pool,
     pub renewals: Renewals,
 }

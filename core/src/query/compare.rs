@@ -3,25 +3,71 @@ use crate::{
     KeyRange, SeededBug, SeededBugs,
     store::{Keyspace, Record},
 };
+use bytes::Bytes;
 use core::cmp::Ordering;
 use detcd_proto::etcdserverpb::{
     Compare,
     compare::{CompareResult, CompareTarget, TargetUnion},
 };
 
-/// Whether the compare is true for its key, or for every key of its range.
+/// Comparing this many bytes of a value takes about as long as visiting a record.
+const VALUE_BYTES_PER_VISIT: usize = 1024;
+
+/// The evaluation of one compare, in slices. No key of its range may change between the slices.
+#[derive(Clone, Debug)]
+pub(crate) struct Comparing {
+    /// The keys that are not compared yet. After the first slice it starts at a key that exists.
+    rest: KeyRange,
+}
+
+impl Comparing {
+    pub fn new(guard: &Compare) -> Comparing {
+        Comparing { rest: KeyRange::new(guard.key.clone(), guard.range_end.clone()) }
+    }
+
+    /// Whether the compare is true for its key, or for every key of its range; `None` if `budget` is used up first.
+    /// Compares at least one key, and subtracts its visits from `budget`.
+    pub fn step(
+        &mut self,
+        keyspace: &Keyspace,
+        guard: &Compare,
+        bugs: SeededBugs,
+        budget: &mut usize,
+    ) -> Option<bool> {
+        let mut pairs = keyspace.range(&self.rest, 0);
+        let Some(mut pair) = pairs.next() else {
+            *budget = budget.saturating_sub(1);
+            return Some(holds_for_none(guard));
+        };
+        loop {
+            let bytes = if reads_value(guard) { pair.value_len() } else { 0 };
+            *budget = budget.saturating_sub(1 + bytes / VALUE_BYTES_PER_VISIT);
+            let holds = holds_for(guard, Some(pair));
+            if !holds || bugs.has(SeededBug::RangeCompareOneKey) {
+                return Some(holds);
+            }
+            let Some(next) = pairs.next() else { return Some(true) };
+            if *budget == 0 {
+                self.rest.start = Bytes::copy_from_slice(next.key());
+                return None;
+            }
+            pair = next;
+        }
+    }
+}
+
+/// Evaluates a compare in one piece.
 pub(super) fn holds(keyspace: &Keyspace, guard: &Compare, bugs: SeededBugs) -> bool {
-    let interval = KeyRange::new(guard.key.clone(), guard.range_end.clone());
-    let mut pairs = keyspace.range(&interval, 0).peekable();
-    if pairs.peek().is_none() {
-        // A missing key has the number 0 in every field, but no value: that compares as false even with the empty
-        // value.
-        return guard.target != CompareTarget::Value as i32 && holds_for(guard, None);
-    }
-    if bugs.has(SeededBug::RangeCompareOneKey) {
-        return holds_for(guard, pairs.next());
-    }
-    pairs.all(|pair| holds_for(guard, Some(pair)))
+    Comparing::new(guard).step(keyspace, guard, bugs, &mut { usize::MAX }).expect("the budget is unlimited")
+}
+
+fn reads_value(guard: &Compare) -> bool {
+    guard.target == CompareTarget::Value as i32
+}
+
+/// A missing key has the number 0 in every field, but no value: that compares as false even with the empty value.
+fn holds_for_none(guard: &Compare) -> bool {
+    !reads_value(guard) && holds_for(guard, None)
 }
 
 fn holds_for(guard: &Compare, pair: Option<&Record>) -> bool {

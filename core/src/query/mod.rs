@@ -15,8 +15,10 @@ mod range;
 mod testing;
 mod txn;
 
+#[allow(unused_imports)]
+pub(crate) use compare::Comparing;
 pub(crate) use plan::{Plan, Step, readable_in_txn};
-pub(crate) use range::range_in;
+pub use range::range_in;
 
 pub use encoded::{Chunks, EncodedRange, RangeAnswer};
 pub use hash::Hashing;

@@ -18,7 +18,7 @@ pub fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, Clien
 }
 
 /// [`range`] for a revision that is known to be readable.
-pub(crate) fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
+pub fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
     let Matches { records, more, count } = find(keyspace, request);
     let pair = if request.keys_only { Record::to_kv_without_value } else { Record::to_kv };
     let kvs = records.into_iter().map(pair).collect();

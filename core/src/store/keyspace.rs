@@ -158,6 +158,11 @@ impl Keyspace {
         self.history.range_counted(before(range), within(range)).rev().map(|(version, _)| &version.0)
     }
 
+    /// The number of stored versions in `range`: an upper bound of what any walk over it visits. O(log n).
+    pub fn span(&self, range: &KeyRange) -> usize {
+        self.history.range(before(range), within(range)).len()
+    }
+
     /// The number of pairs that [`Keyspace::range`] gives. Does not visit them in the newest state, nor in one that
     /// few changes have been made to since.
     pub fn count(&self, range: &KeyRange, at: i64) -> usize {

@@ -130,6 +130,17 @@ impl<R: Runtime> Node<R> {
         Ok(answer)
     }
 
+    /// Evaluates a range of a write transaction on the keyspace that its apply captured. The write has taken effect, so
+    /// this is never refused.
+    #[allow(dead_code)]
+    pub(crate) async fn read_deferred(
+        &self,
+        keyspace: detcd_core::store::Keyspace,
+        request: RangeRequest,
+    ) -> Result<RangeResponse, ClientError> {
+        self.offload_admitted(async move { query::range_in(&keyspace, &request) }).await
+    }
+
     /// A range in pieces of about the maximum request size, all from the same revision.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangePieces<R>, ClientError> {
         self.require_reader()?;
