@@ -118,8 +118,13 @@ limits! {
     pool_jobs: 16, at least 1;
     /// Jobs that wait for the worker pool; more are rejected.
     pool_jobs_waiting: 1 << 14, at least 64;
-    /// Changes that a hub fans out in one turn. A larger state update takes several turns.
+    /// Changes and watchers that a hub visits in one turn. A larger state update takes several turns, and a response that
+    /// costs more is encoded on a worker thread.
     watch_fan_out_changes: 4096, at least 2;
+    /// State updates that wait for one hub. Beyond it, the hub skips to the newest and its watchers catch up from the view.
+    watch_updates_waiting: 4096, at least 8;
+    /// Recent slices of the past that a hub keeps for other slow watchers.
+    watch_slices_cached: 32, at least 1;
     /// Renewals of one keep-alive stream that are in flight together.
     lease_renewals_in_flight: 1 << 14, at least 8;
     /// Renewals that a follower forwards to the leader in one call.

@@ -44,7 +44,9 @@ mod spill_writer;
 mod telemetry;
 mod turn;
 mod versions;
+mod watch_encoder;
 mod watch_hubs;
+mod watch_updates;
 #[cfg(test)]
 mod woken;
 

@@ -62,7 +62,7 @@ impl Reply {
 
     fn bytes(&self) -> usize {
         match self {
-            Reply::Events(reply) => reply.events.bytes().len() + reply.watch_ids.len() * ID_BYTES,
+            Reply::Events(reply) => reply.events.size() + reply.watch_ids.len() * ID_BYTES,
             Reply::Control(_) => 0,
         }
     }

@@ -6,16 +6,18 @@ use crate::{
     meters::Meters,
     outbox::Outbox,
     size_probe::SizeProbe,
+    watch_encoder,
+    watch_updates::{self, Admission, Backlog},
 };
 use detcd_core::{
     ClientError, Limits, Moment, Rng, StateUpdate,
     saved::Sizes,
-    watch::{Census, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId},
+    watch::{Census, Deferred, Draft, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId},
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use std::{
     collections::BTreeMap,
-    iter,
+    iter, mem,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -31,6 +33,8 @@ pub(crate) enum HubMessage {
         require_leader: bool,
         outbox: Outbox,
     },
+    /// Stands for the updates that [`Backlog`] did not admit.
+    Skip,
     /// Causes a turn, after which the hub answers its probe.
     Measure,
 }
@@ -39,6 +43,7 @@ pub(crate) enum HubMessage {
 #[derive(Clone)]
 pub struct WatchHubs {
     hubs: Arc<[Mailbox<HubMessage>]>,
+    backlogs: Arc<[Arc<Backlog>]>,
     size_probes: Arc<[SizeProbe]>,
     streams: Arc<AtomicU64>,
     /// Maximum number of event replies that wait for one client.
@@ -58,16 +63,18 @@ impl WatchHubs {
         rng: &mut Rng,
     ) -> (WatchHubs, Vec<HubTurns<R>>) {
         let limits = config.limits;
-        let make = || {
+        let make = |number| {
             let hub = Hub::new(first.clone(), config, Rng::from_seed(rng.u64()), rt.now());
-            HubTurns::new(rt.clone(), hub, limits, meters.clone())
+            HubTurns::new(rt.clone(), hub, limits, meters.clone(), number == 0)
         };
-        let turns: Vec<HubTurns<R>> = std::iter::repeat_with(make).take(limits.watch_hubs).collect();
+        let turns: Vec<HubTurns<R>> = (0..limits.watch_hubs).map(make).collect();
+        let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
         let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
         let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
         (
             WatchHubs {
                 hubs,
+                backlogs,
                 size_probes,
                 streams: Arc::default(),
                 replies_max,
@@ -79,8 +86,14 @@ impl WatchHubs {
     }
 
     pub fn publish(&self, update: &Arc<StateUpdate>) {
-        for hub in self.hubs.iter() {
-            hub.push_completion(HubMessage::Hub(HubInput::StateUpdate(update.clone())));
+        for (hub, backlog) in self.hubs.iter().zip(self.backlogs.iter()) {
+            match backlog.admit(update) {
+                Admission::Queued => {
+                    hub.push_completion(HubMessage::Hub(HubInput::StateUpdate(update.clone())))
+                }
+                Admission::FirstSkipped => hub.push_completion(HubMessage::Skip),
+                Admission::Skipped => {}
+            }
         }
     }
 
@@ -157,22 +170,29 @@ fn error(why: Refused) -> ClientError {
     }
 }
 
-#[derive(Default)]
-struct Outboxes(BTreeMap<StreamId, Outbox>);
+struct Outboxes<R> {
+    open: BTreeMap<StreamId, Outbox>,
+    rt: R,
+    limits: Limits,
+}
 
-impl Sink for Outboxes {
+impl<R: Runtime> Sink for Outboxes<R> {
+    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
+        watch_encoder::start(&self.rt, draft, self.limits)
+    }
+
     fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        self.0.get(&stream).map_or(Ok(()), |outbox| outbox.events(reply))
+        self.open.get(&stream).map_or(Ok(()), |outbox| outbox.events(reply))
     }
 
     fn control(&mut self, stream: StreamId, response: WatchResponse) {
-        if let Some(outbox) = self.0.get(&stream) {
+        if let Some(outbox) = self.open.get(&stream) {
             outbox.control(response);
         }
     }
 
     fn end(&mut self, stream: StreamId, end: StreamEnd) {
-        if let Some(outbox) = self.0.remove(&stream) {
+        if let Some(outbox) = self.open.remove(&stream) {
             outbox.end(end);
         }
     }
@@ -182,6 +202,10 @@ impl Sink for Outboxes {
 struct Silence;
 
 impl Sink for Silence {
+    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
+        panic!("left for the next input: {draft:?}")
+    }
+
     fn offer(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         panic!("left for the next input: {reply:?}")
     }
@@ -201,7 +225,12 @@ pub struct HubTurns<R: Runtime> {
     inbox: Mailbox<HubMessage>,
     /// Maximum number of messages in one turn.
     inputs_max: usize,
-    outboxes: Outboxes,
+    backlog: Arc<Backlog>,
+    /// One hub has large updates freed on a worker thread.
+    retires: bool,
+    /// The newest update, if this hub is to retire it.
+    large: Option<Arc<StateUpdate>>,
+    outboxes: Outboxes<R>,
     batch: Vec<HubMessage>,
     closed: Vec<StreamId>,
     meters: Arc<Meters>,
@@ -213,14 +242,17 @@ pub struct HubTurns<R: Runtime> {
 }
 
 impl<R: Runtime> HubTurns<R> {
-    fn new(rt: R, hub: Hub, limits: Limits, meters: Arc<Meters>) -> HubTurns<R> {
+    fn new(rt: R, hub: Hub, limits: Limits, meters: Arc<Meters>, retires: bool) -> HubTurns<R> {
         let repeats = rt.repeats_turns();
         HubTurns {
+            outboxes: Outboxes { open: BTreeMap::new(), rt: rt.clone(), limits },
             rt,
             hub,
             inbox: Mailbox::bounded(limits.watch_inbox),
             inputs_max: limits.watch_inputs_per_turn,
-            outboxes: Outboxes::default(),
+            backlog: Arc::new(Backlog::new(limits.watch_updates_waiting)),
+            retires,
+            large: None,
             batch: Vec::new(),
             closed: Vec::new(),
             meters,
@@ -234,13 +266,28 @@ impl<R: Runtime> HubTurns<R> {
     /// Not inlined: most polls find no turn due, and should be short.
     #[inline(never)]
     fn take_turn(&mut self, now: Moment) {
-        for message in &self.batch {
+        for message in &mut self.batch {
+            if let HubMessage::Hub(HubInput::StateUpdate(_)) = message {
+                self.backlog.note_taken();
+            } else if let HubMessage::Skip = message
+                && let Some(newest) = self.backlog.take_newest()
+            {
+                *message = HubMessage::Hub(HubInput::Skipped(newest));
+            }
             match message {
+                HubMessage::Hub(HubInput::StateUpdate(update) | HubInput::Skipped(update))
+                    if self.retires =>
+                {
+                    let is_large = update.changes.len() > self.outboxes.limits.watch_fan_out_changes;
+                    if let Some(before) = mem::replace(&mut self.large, is_large.then(|| update.clone())) {
+                        watch_updates::retire(&self.rt, before);
+                    }
+                }
                 HubMessage::Open { stream, outbox, .. } => {
-                    self.outboxes.0.insert(*stream, outbox.clone());
+                    self.outboxes.open.insert(*stream, outbox.clone());
                 }
                 HubMessage::Hub(HubInput::Close { stream }) => self.closed.push(*stream),
-                HubMessage::Hub(_) | HubMessage::Measure => {}
+                HubMessage::Hub(_) | HubMessage::Skip | HubMessage::Measure => {}
             }
         }
         let inputs = self.batch.drain(..).filter_map(|message| match message {
@@ -248,18 +295,21 @@ impl<R: Runtime> HubTurns<R> {
                 Some(HubInput::Open { stream, require_leader })
             }
             HubMessage::Hub(input) => Some(input),
-            HubMessage::Measure => None,
+            HubMessage::Skip | HubMessage::Measure => None,
         });
         self.wake = self.hub.turn(now, inputs, &mut self.outboxes);
         if self.repeats && self.wake.is_none_or(|wake| wake > now) {
             self.hub.turn(now, iter::empty(), &mut Silence);
         }
-        for stream in self.closed.drain(..) {
-            self.outboxes.0.remove(&stream);
-        }
         self.count();
+        if self.hub.is_busy() {
+            return;
+        }
+        for stream in self.closed.drain(..) {
+            self.outboxes.open.remove(&stream);
+        }
         self.size_probe.answer(|| {
-            let sizes = self.hub.sizes().chain([("outboxes", self.outboxes.0.len())]);
+            let sizes = self.hub.sizes().chain([("outboxes", self.outboxes.open.len())]);
             sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
         });
     }
@@ -270,7 +320,7 @@ impl<R: Runtime> HubTurns<R> {
         if census == self.census {
             return;
         }
-        let before = std::mem::replace(&mut self.census, census);
+        let before = mem::replace(&mut self.census, census);
         for (meter, old, new) in [
             (&self.meters.watch_streams, before.streams, census.streams),
             (&self.meters.watchers, before.watchers, census.watchers),
@@ -283,6 +333,10 @@ impl<R: Runtime> HubTurns<R> {
 
     /// Like [`crate::turn::Turns::poll`], for this hub.
     pub fn poll(&mut self, mut now: Moment, cx: &mut Context<'_>) -> Poll<Option<Moment>> {
+        if self.hub.is_busy() {
+            self.take_turn(self.rt.now());
+            return Poll::Pending;
+        }
         match self.inbox.poll_batch(cx, &mut self.batch, self.inputs_max) {
             Poll::Ready(false) => return Poll::Ready(None),
             Poll::Ready(true) => {}
@@ -296,7 +350,7 @@ impl<R: Runtime> HubTurns<R> {
     }
 
     pub fn stop(self) {
-        for (_, outbox) in self.outboxes.0 {
+        for (_, outbox) in self.outboxes.open {
             outbox.end(StreamEnd(ClientError::Stopped));
         }
     }
@@ -304,8 +358,13 @@ impl<R: Runtime> HubTurns<R> {
 
 pub async fn run<R: Runtime>(mut hub: HubTurns<R>) {
     let inbox = hub.inbox.clone();
-    while inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
-        hub.take_turn(hub.rt.now());
+    while hub.hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
+        let now = hub.rt.now();
+        hub.take_turn(now);
+        // With more work due, the next turn would follow in the same poll.
+        if hub.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
+            hub.rt.yield_now().await;
+        }
     }
     hub.stop();
 }

@@ -6,6 +6,7 @@
 //! Each change of a key is one [`Record`], shared by history, log, watchers and responses.
 //!
 //! The store knows nothing of Raft, lease expiry or request validation: its callers have checked.
+mod changes;
 mod cold;
 mod compact;
 mod compactions;

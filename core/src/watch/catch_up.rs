@@ -1,53 +1,204 @@
-//! Reads the past for slow watchers, one bounded slice at a time.
+//! Serves slow watchers from the latest view, round robin. Watchers that read the same slice share its scan and its
+//! encoding, also across streams.
 use super::{
-    events::{Encoder, Events},
-    interface::HubConfig,
+    budget::Budget,
+    draft,
+    events::{Events, WeakEvents},
+    hub::Hub,
+    interface::{Sink, StreamId, WatcherId},
+    reply::{SharedReply, response},
+    scan::{Query, Scan},
+    stream::next_round_robin,
     watcher::{State, Watcher},
 };
-use crate::{SeededBug, View};
+use crate::SeededBug;
+use alloc::{
+    collections::{BTreeMap, VecDeque},
+    vec::Vec,
+};
+use detcd_proto::etcdserverpb::WatchResponse;
 
-/// The number of bytes that cost as much as reading one change.
-const CHANGE_BYTES: usize = 128;
-
-pub enum Slice {
-    /// The events to deliver (perhaps none), the watcher's state once they are delivered, and the cost in
-    /// changes read.
-    Events { events: Events, then: State, cost: usize },
-    /// Compaction removed changes that the watcher has yet to see.
-    Compacted,
+#[derive(Debug, Default)]
+pub struct CatchUp {
+    /// The stream served last. The next one comes after it.
+    last_served: Option<StreamId>,
+    /// An interrupted scan of a large revision, and its watcher. It is finished first, so only one scan holds memory.
+    scan: Option<(WatcherId, Scan)>,
+    /// Recent slices, each with the first revision after it.
+    slices: BTreeMap<Query, (Cached, i64)>,
+    /// The keys of `slices`, oldest first.
+    order: VecDeque<Query>,
 }
 
-/// Collects the events from `next` on. A revision is never split.
-pub fn slice(view: &View, watcher: &Watcher, next: i64, config: &HubConfig) -> Slice {
-    let (keyspace, limits) = (&view.keyspace, &config.limits);
-    if next < keyspace.compact_revision() && !config.bugs.has(SeededBug::SlowWatcherSkipsCompacted) {
-        return Slice::Compacted;
-    }
-    let mut events = Encoder::default();
-    // The last revision read, and the last one with an event.
-    let (mut last, mut told) = (0, 0);
-    let (mut revisions, mut cost) = (0, 0);
-    for record in keyspace.changes(next) {
-        let revision = record.mod_revision();
-        let is_full = revisions == limits.watch_slice_revisions
-            || cost >= config.slice_changes_max
-            || events.bytes() >= limits.watch_slice_bytes;
-        if revision != last && is_full {
-            return done(events, State::Lagging { next: revision }, cost);
-        }
-        cost += 1;
-        if watcher.range.contains(record.key()) && watcher.wants(record.is_tombstone()) {
-            revisions += usize::from(told != revision);
-            told = revision;
-            let prev = watcher.prev_kv.then(|| keyspace.prev(record)).flatten();
-            events.add(record, prev);
-        }
-        last = revision;
-    }
-    done(events, State::Synced { from: next.max(keyspace.revision() + 1) }, cost)
+/// The cache alone does not keep heavy events in memory.
+#[derive(Debug)]
+enum Cached {
+    Light(Events),
+    Heavy(WeakEvents),
 }
 
-fn done(events: Encoder, then: State, changes: usize) -> Slice {
-    let cost = changes.max(events.bytes() / CHANGE_BYTES);
-    Slice::Events { events: events.finish(), then, cost }
+impl CatchUp {
+    /// The number of scans and cached slices.
+    pub fn len(&self) -> usize {
+        usize::from(self.scan.is_some()) + self.slices.len()
+    }
+
+    pub fn is_scanning(&self) -> bool {
+        self.scan.is_some()
+    }
+
+    pub fn forget_slices(&mut self) {
+        self.slices.clear();
+        self.order.clear();
+    }
+
+    fn cached(&self, query: &Query) -> Option<(Events, i64)> {
+        match self.slices.get(query)? {
+            (Cached::Light(events), until) => Some((events.clone(), *until)),
+            (Cached::Heavy(events), until) => Some((events.upgrade()?, *until)),
+        }
+    }
+
+    fn remember(&mut self, query: Query, events: &Events, until: i64, slices_max: usize) {
+        let cached = events.downgrade().map_or_else(|| Cached::Light(events.clone()), Cached::Heavy);
+        if self.slices.insert(query.clone(), (cached, until)).is_none() {
+            self.order.push_back(query);
+        }
+        if self.order.len() > slices_max
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.slices.remove(&oldest);
+        }
+    }
+}
+
+impl Hub {
+    pub(super) fn serve_lagging(&mut self, sink: &mut impl Sink) {
+        let mut budget = Budget(self.changes_max());
+        for _ in 0..self.config.limits.watch_slices {
+            let Some(watcher) = self.next_slow(&mut budget, sink) else { break };
+            self.serve(watcher, &mut budget, sink);
+            if budget.is_spent() {
+                break;
+            }
+        }
+    }
+
+    fn changes_max(&self) -> usize {
+        self.config.slice_changes_max.clamp(1, self.config.limits.watch_fan_out_changes)
+    }
+
+    fn watcher(&self, (stream, id): WatcherId) -> Option<&Watcher> {
+        self.streams.get(&stream)?.watchers.get(&id)
+    }
+
+    fn next_slow(&mut self, budget: &mut Budget, sink: &mut impl Sink) -> Option<WatcherId> {
+        if let Some((id, scan)) = self.catch_up.scan.take() {
+            // The client may have cancelled the watcher, and used its id again.
+            if self.lagging.contains(&id.0) && self.watcher(id).and_then(query).as_ref() == Some(&scan.query)
+            {
+                self.catch_up.scan = Some((id, scan));
+                return Some(id);
+            }
+            // A heavy draft that nobody waits for is freed outside the hub.
+            draft::of_past(scan.found.changes, &self.config, budget, sink);
+        }
+        let stream = next_round_robin(&self.lagging, self.catch_up.last_served)?;
+        self.catch_up.last_served = Some(stream);
+        Some((stream, self.streams.get(&stream)?.next_lagging()?))
+    }
+
+    /// The events of the next slice, and the first revision after it. `None` if the scan needs another turn.
+    fn read_slice(
+        &mut self,
+        id: WatcherId,
+        query: Query,
+        budget: &mut Budget,
+        sink: &mut impl Sink,
+    ) -> Option<(Events, i64)> {
+        let mut scan = match self.catch_up.scan.take() {
+            Some((_, scan)) => scan,
+            None => match self.catch_up.cached(&query) {
+                Some(slice) => return Some(slice),
+                None => Scan::new(query, self.latest.view.keyspace.clone()),
+            },
+        };
+        let Some(until) = scan.advance(self.changes_max(), &self.config.limits, budget) else {
+            self.catch_up.scan = Some((id, scan));
+            return None;
+        };
+        let events = draft::of_past(scan.found.changes, &self.config, budget, sink);
+        self.catch_up.remember(scan.query, &events, until, self.config.limits.watch_slices_cached);
+        Some((events, until))
+    }
+
+    /// Serves a slow watcher, and the following ones of its stream that read the same.
+    fn serve(&mut self, (stream_id, id): WatcherId, budget: &mut Budget, sink: &mut impl Sink) {
+        let keyspace = &self.latest.view.keyspace;
+        let (revision, compact_revision) = (keyspace.revision(), keyspace.compact_revision());
+        let query = self.watcher((stream_id, id)).and_then(query).expect("only slow watchers are served");
+        let is_compacted = query.from < compact_revision
+            && self.catch_up.scan.is_none()
+            && !self.config.bugs.has(SeededBug::SlowWatcherSkipsCompacted);
+        let slice = if is_compacted { None } else { self.read_slice((stream_id, id), query, budget, sink) };
+        if slice.is_none() && !is_compacted {
+            return;
+        }
+        let stream = self.streams.get_mut(&stream_id).expect("a stream with slow watchers is open");
+        let watcher = stream.watchers.get(&id).expect("a slow watcher is known");
+        let reads_the_same =
+            |id: &i64| stream.watchers.get(id).is_some_and(|other| other.reads_like(watcher));
+        let following = stream.lagging.range(id..).copied().take(self.config.limits.watch_fan_out_changes);
+        let mut watch_ids: Vec<i64> = following.take_while(reads_the_same).collect();
+        budget.spend(watch_ids.len());
+        let has_events = slice.as_ref().is_some_and(|(events, _)| !events.is_empty());
+        let then = match slice {
+            None => {
+                for id in &watch_ids {
+                    // Revision 0 and no reason, as in etcd: clients read the compaction revision.
+                    sink.control(
+                        stream_id,
+                        WatchResponse { canceled: true, compact_revision, ..response(*id, 0) },
+                    );
+                }
+                stream.compacted += watch_ids.len();
+                State::Compacted
+            }
+            Some((events, until)) => {
+                if has_events {
+                    let reply = SharedReply {
+                        watch_ids: watch_ids.clone(),
+                        revision,
+                        events,
+                        fragment: watcher.fragment,
+                    };
+                    if let Err(refused) = sink.offer(stream_id, reply) {
+                        watch_ids.truncate(watch_ids.len() - refused.watch_ids.len());
+                        stream.full = true;
+                    }
+                }
+                if until > revision { State::Synced { from: until } } else { State::Lagging { next: until } }
+            }
+        };
+        stream.last_served = watch_ids.last().copied().or(stream.last_served);
+        for id in watch_ids {
+            let watcher = stream.watchers.get_mut(&id).expect("a slow watcher is known");
+            watcher.state = then;
+            watcher.busy |= has_events;
+            if !watcher.is_lagging() {
+                stream.lagging.remove(&id);
+                self.slow -= 1;
+            }
+            if let State::Synced { .. } = then {
+                self.index.insert(&watcher.range, (stream_id, id));
+            }
+        }
+        stream.schedule(stream_id, &mut self.lagging);
+    }
+}
+
+/// `None` unless the watcher is slow.
+fn query(watcher: &Watcher) -> Option<Query> {
+    let State::Lagging { next } = watcher.state else { return None };
+    Some(Query { from: next, options: watcher.options, range: watcher.range.clone() })
 }

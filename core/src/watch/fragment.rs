@@ -1,6 +1,7 @@
 //! Splits a response that is too large for one message into fragments, for watchers that asked for them.
 use crate::{SeededBug, SeededBugs};
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, etcdserverpb::WatchResponse};
 
@@ -24,7 +25,7 @@ pub fn split(response: WatchResponse, bytes_max: usize, bugs: SeededBugs) -> Vec
 }
 
 /// The events of each fragment, by the lengths of all events and that of the other fields. There is at least one.
-pub fn event_groups(lens: &[usize], head_len: usize, bytes_max: usize) -> Vec<Range<usize>> {
+fn event_groups(lens: &[usize], head_len: usize, bytes_max: usize) -> Vec<Range<usize>> {
     let fits = head_len + lens.iter().sum::<usize>() < bytes_max;
     let mut groups = Vec::new();
     let (mut begin, mut bytes) = (0, head_len);
@@ -37,4 +38,20 @@ pub fn event_groups(lens: &[usize], head_len: usize, bytes_max: usize) -> Vec<Ra
     }
     groups.push(begin..lens.len());
     groups
+}
+
+/// Cuts the next fragment off encoded events, where [`split`] would. Returns its events, and whether it is marked as a
+/// fragment. `head_len`: the length of the other fields.
+pub fn next_fragment(rest: &mut Bytes, head_len: usize, bytes_max: usize, bugs: SeededBugs) -> (Bytes, bool) {
+    let mut end = if head_len + rest.len() < bytes_max { rest.len() } else { 0 };
+    while let Some(mut after_tag) = rest.get(end + 1..) {
+        let len = prost::decode_length_delimiter(&mut after_tag).expect("it was encoded here");
+        let event_end = rest.len() - after_tag.len() + len;
+        if end > 0 && head_len + event_end >= bytes_max {
+            break;
+        }
+        end = event_end;
+    }
+    let events = rest.split_to(end);
+    (events, !rest.is_empty() && !bugs.has(SeededBug::SplitRevision))
 }

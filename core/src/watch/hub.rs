@@ -1,20 +1,21 @@
-//! The hub: streams, their watchers, and which events they receive.
+//! The hub: streams, their watchers, and the order and budget of its work.
 use super::{
-    catch_up::{self, Slice},
-    events::{Encodings, Events, Selection},
+    budget::Budget,
+    catch_up::CatchUp,
+    fan_out::FanOut,
     index::Index,
     interface::{Census, HubConfig, HubInput, Sink, StreamEnd, StreamId, WatcherId},
-    reply::{SharedReply, rejected, response},
+    reply::{rejected, response},
+    stream::Stream,
+    sweep::Sweep,
     watcher::{State, Watcher},
 };
-use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate, store::Change};
+use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate};
 use alloc::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     format,
     string::{String, ToString},
     sync::Arc,
-    vec,
-    vec::Vec,
 };
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse, watch_request::RequestUnion};
@@ -23,55 +24,35 @@ use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse, watch_request
 pub const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 pub const ID_TAKEN: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-#[derive(Debug, Default)]
-struct Stream {
-    watchers: BTreeMap<i64, Watcher>,
-    /// The slow watchers.
-    lagging: BTreeSet<i64>,
-    /// The slow watcher served last. The next one comes after it.
-    last_served: Option<i64>,
-    next_id: i64,
-    /// The stream refused a reply and has not asked for more since.
-    full: bool,
-    require_leader: bool,
-}
-
-impl Stream {
-    fn next_lagging(&self) -> Option<i64> {
-        use core::ops::Bound::{Excluded, Unbounded};
-        let behind = self.last_served.map_or(Unbounded, Excluded);
-        self.lagging.range((behind, Unbounded)).next().or_else(|| self.lagging.first()).copied()
-    }
-
-    /// Enters the stream among those that can be served, or removes it.
-    fn schedule(&self, id: StreamId, lagging: &mut BTreeSet<StreamId>) {
-        if self.full || self.lagging.is_empty() {
-            lagging.remove(&id);
-        } else {
-            lagging.insert(id);
-        }
-    }
-}
-
 /// Shorter progress intervals are raised to this.
 const PROGRESS_INTERVAL_MIN: Span = Span::millis(100);
 /// Streams that require a leader end after this many election timeouts without one.
 const LEADERLESS_TIMEOUTS: u64 = 3;
 
+/// Work that can take several turns. Nothing else happens until it is done, so no reply can overtake its events.
+#[derive(Debug)]
+enum Job {
+    FanOut(FanOut),
+    Sweep(Sweep),
+}
+
 #[derive(Debug)]
 pub struct Hub {
-    latest: Arc<StateUpdate>,
-    streams: BTreeMap<StreamId, Stream>,
-    index: Index,
+    pub(super) latest: Arc<StateUpdate>,
+    pub(super) streams: BTreeMap<StreamId, Stream>,
+    pub(super) index: Index,
     /// Streams with slow watchers that are not full.
-    lagging: BTreeSet<StreamId>,
-    /// The stream served last. The next one comes after it.
-    last_served: Option<StreamId>,
+    pub(super) lagging: BTreeSet<StreamId>,
+    pub(super) catch_up: CatchUp,
     /// The number of watchers, and that of the slow ones.
     watchers: usize,
-    slow: usize,
-    config: HubConfig,
-    progress_at: Moment,
+    pub(super) slow: usize,
+    pub(super) config: HubConfig,
+    job: Option<Job>,
+    /// Inputs that an earlier turn had no budget for.
+    waiting: VecDeque<HubInput>,
+    require_leader: BTreeSet<StreamId>,
+    pub(super) progress_at: Moment,
     leaderless_since: Option<Moment>,
 }
 
@@ -83,12 +64,15 @@ impl Hub {
         Hub {
             latest,
             streams: BTreeMap::new(),
-            index: Index::default(),
+            index: Index::new(rng),
             lagging: BTreeSet::new(),
-            last_served: None,
+            catch_up: CatchUp::default(),
             watchers: 0,
             slow: 0,
             config: HubConfig { progress_interval, ..config },
+            job: None,
+            waiting: VecDeque::new(),
+            require_leader: BTreeSet::new(),
             progress_at: now + progress_interval,
             leaderless_since: Some(now),
         }
@@ -98,53 +82,105 @@ impl Hub {
         self.watchers
     }
 
-    /// Whether there are slow watchers that can be served now.
-    pub fn is_lagging(&self) -> bool {
-        !self.lagging.is_empty()
+    /// Whether earlier inputs are unfinished. The caller holds back new inputs meanwhile: that bounds the hub's queue, and
+    /// lets slow watchers and timers have their turn.
+    pub fn is_busy(&self) -> bool {
+        self.job.is_some() || !self.waiting.is_empty()
     }
 
     pub fn census(&self) -> Census {
         Census { streams: self.streams.len(), watchers: self.watchers, slow: self.slow }
     }
 
-    /// The lengths of all collections and the counts of watchers, by name. All are 0 once every stream is closed.
+    /// The lengths of all collections and the counts of watchers, by name. All are 0 once every stream is closed and the
+    /// hub is not busy.
     pub fn sizes(&self) -> impl Iterator<Item = (&'static str, usize)> {
         // Names every field, so that a new one does not compile before it is measured or left out here.
         let Hub {
             streams,
             index,
             lagging,
+            catch_up,
             watchers,
             slow,
+            waiting,
+            require_leader,
+            job: _,
             latest: _,
-            last_served: _,
             config: _,
             progress_at: _,
             leaderless_since: _,
         } = self;
-        [("streams", streams.len()), ("lagging", lagging.len()), ("watchers", *watchers), ("slow", *slow)]
-            .into_iter()
-            .chain(index.sizes())
+        [
+            ("streams", streams.len()),
+            ("lagging", lagging.len()),
+            ("slices", catch_up.len()),
+            ("watchers", *watchers),
+            ("slow", *slow),
+            ("waiting", waiting.len()),
+            ("require_leader", require_leader.len()),
+        ]
+        .into_iter()
+        .chain(index.sizes())
     }
 
-    /// Handles the inputs, serves some slow watchers, and returns when to run next.
+    /// Handles inputs, serves some slow watchers, and returns when to run next. The work is a small multiple of
+    /// `Limits::watch_fan_out_changes`, whatever the inputs.
     pub fn turn(
         &mut self,
         now: Moment,
-        inputs: impl Iterator<Item = HubInput>,
+        mut inputs: impl Iterator<Item = HubInput>,
         sink: &mut impl Sink,
     ) -> Option<Moment> {
-        for input in inputs {
+        let is_unbounded = self.config.bugs.has(SeededBug::FanOutInOneTurn);
+        let budget =
+            &mut Budget(if is_unbounded { usize::MAX } else { self.config.limits.watch_fan_out_changes });
+        while self.work(now, budget, sink) && !budget.is_spent() {
+            let Some(input) = self.waiting.pop_front().or_else(|| inputs.next()) else { break };
+            budget.spend(1);
             self.step(now, input, sink);
         }
+        self.waiting.extend(inputs);
+        if self.is_busy() {
+            return Some(now);
+        }
         self.serve_lagging(sink);
-        self.tick(now, sink);
-        if self.lagging.is_empty() { self.deadline() } else { Some(now) }
+        while self.start_due(now, sink) && self.work(now, budget, sink) && !budget.is_spent() {}
+        if self.is_busy() || !self.lagging.is_empty() || self.catch_up.is_scanning() {
+            Some(now)
+        } else {
+            self.deadline()
+        }
+    }
+
+    /// Continues the job. True if none is left.
+    fn work(&mut self, now: Moment, budget: &mut Budget, sink: &mut impl Sink) -> bool {
+        let Some(mut job) = self.job.take() else { return true };
+        let is_done = match &mut job {
+            Job::FanOut(fan_out) => self.fan_out(fan_out, budget, sink),
+            Job::Sweep(sweep) => self.sweep(sweep, now, budget, sink),
+        };
+        if !is_done {
+            self.job = Some(job);
+        }
+        is_done
+    }
+
+    /// Starts the job of a timer that has expired. False if there is none.
+    fn start_due(&mut self, now: Moment, sink: &mut impl Sink) -> bool {
+        if let Some(&stream) = self.require_leader.first()
+            && self.leaderless_end().is_some_and(|end| end <= now)
+        {
+            self.close(stream);
+            sink.end(stream, StreamEnd(ClientError::NoLeader));
+        } else if self.progress_at <= now {
+            self.job = Some(Job::Sweep(Sweep::progress()));
+        }
+        self.job.is_some()
     }
 
     fn deadline(&self) -> Option<Moment> {
-        let leader =
-            self.leaderless_end().filter(|_| self.streams.values().any(|stream| stream.require_leader));
+        let leader = self.leaderless_end().filter(|_| !self.require_leader.is_empty());
         let progress = (!self.streams.is_empty()).then_some(self.progress_at);
         leader.into_iter().chain(progress).min()
     }
@@ -156,9 +192,13 @@ impl Hub {
 
     fn step(&mut self, now: Moment, input: HubInput, sink: &mut impl Sink) {
         match input {
-            HubInput::StateUpdate(update) => self.update(now, update, sink),
+            HubInput::StateUpdate(update) => self.update(now, update.is_jump, update),
+            HubInput::Skipped(update) => self.update(now, true, update),
             HubInput::Open { stream, require_leader } => {
-                self.streams.insert(stream, Stream { require_leader, ..Stream::default() });
+                self.streams.insert(stream, Stream::default());
+                if require_leader {
+                    self.require_leader.insert(stream);
+                }
             }
             HubInput::Request { stream, request } => match request.request_union {
                 Some(RequestUnion::CreateRequest(request)) => self.create(stream, &request, sink),
@@ -179,213 +219,33 @@ impl Hub {
         }
     }
 
-    fn update(&mut self, now: Moment, update: Arc<StateUpdate>, sink: &mut impl Sink) {
+    fn update(&mut self, now: Moment, is_jump: bool, update: Arc<StateUpdate>) {
         self.leaderless_since = match update.raft_status.leader {
             Some(_) => None,
             None => self.leaderless_since.or(Some(now)),
         };
-        if update.is_jump {
-            let before = core::mem::replace(&mut self.latest, update);
-            return self.jump(before.view.keyspace.revision());
+        let before = core::mem::replace(&mut self.latest, update);
+        let before = &before.view.keyspace;
+        if before.compact_revision() != self.latest.view.keyspace.compact_revision() {
+            self.catch_up.forget_slices();
         }
-        // Slow watchers read the changes from the view.
-        let due = if self.watchers > self.slow { &update.changes[..] } else { &[] };
-        for changes in due.chunk_by(|a, b| a.record.mod_revision() == b.record.mod_revision()) {
-            self.send_revision(changes, sink);
-        }
-        self.latest = update;
-    }
-
-    /// Sends the events of one revision: one reply per stream for all watchers that receive the same.
-    fn send_revision(&mut self, changes: &[Change], sink: &mut impl Sink) {
-        // Watchers, and the positions of changes for them.
-        let mut due: Vec<(WatcherId, usize)> = Vec::new();
-        for (at, change) in changes.iter().enumerate() {
-            self.index.watching(self.config.bugs, change.record.key(), at, &mut due);
-        }
-        if due.is_empty() {
-            return;
-        }
-        due.sort_unstable();
-        let mut encodings = Encodings::new(changes, self.config.bugs);
-        let mut replies = Vec::new();
-        for of_stream in due.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
-            let Some(((stream_id, _), _)) = of_stream.first() else { continue };
-            self.collect(*stream_id, of_stream, changes, &mut encodings, &mut replies);
-            for reply in replies.drain(..) {
-                self.deliver(*stream_id, reply, sink);
-            }
+        if is_jump {
+            self.job = Some(Job::Sweep(Sweep::jump(before.revision())));
+        } else if self.watchers > self.slow && !self.latest.changes.is_empty() {
+            // Slow watchers read the changes from the view.
+            self.job = Some(Job::FanOut(FanOut::default()));
         }
     }
 
-    /// Appends the replies to one stream.
-    fn collect(
-        &mut self,
-        stream_id: StreamId,
-        due: &[(WatcherId, usize)],
-        changes: &[Change],
-        encodings: &mut Encodings<'_>,
-        into: &mut Vec<SharedReply>,
-    ) {
-        let Some(stream) = self.streams.get_mut(&stream_id) else { return };
-        let revision = changes.first().map_or(0, |change| change.record.mod_revision());
-        let mut selection = Selection::default();
-        let first = due.first().map_or(i64::MIN, |((_, id), _)| *id);
-        let mut following = stream.watchers.range_mut(first..);
-        for of_watcher in due.chunk_by(|(a, _), (b, _)| a == b) {
-            let Some(((_, id), _)) = of_watcher.first() else { continue };
-            // Often all watchers of a stream are due, so the next one needs no lookup.
-            let watcher = match following.next() {
-                Some((next, watcher)) if next == id => watcher,
-                _ => {
-                    following = stream.watchers.range_mut(*id..);
-                    match following.next() {
-                        Some((next, watcher)) if next == id => watcher,
-                        _ => continue,
-                    }
-                }
-            };
-            let State::Synced { from } = watcher.state else { continue };
-            if revision < from && !self.config.bugs.has(SeededBug::FutureRevWatch) {
-                continue;
-            }
-            let positions = of_watcher.iter().map(|(_, at)| *at);
-            let wanted = positions.filter(|at| watcher.wants(changes[*at].is_delete()));
-            let is_repeated =
-                watcher.prev_kv == selection.prev_kv && wanted.clone().eq(selection.changes.iter().copied());
-            if !is_repeated {
-                selection.prev_kv = watcher.prev_kv;
-                selection.changes.clear();
-                selection.changes.extend(wanted);
-            }
-            if selection.changes.is_empty() {
-                continue;
-            }
-            watcher.busy = true;
-            let fragment = watcher.fragment;
-            if is_repeated && let Some(last) = into.last_mut().filter(|last| last.fragment == fragment) {
-                last.watch_ids.push(*id);
-                continue;
-            }
-            let events = encodings.of(selection.clone());
-            match into.last_mut() {
-                Some(last) if last.fragment == fragment && last.events.is_shared_with(&events) => {
-                    last.watch_ids.push(*id);
-                }
-                _ => into.push(SharedReply { watch_ids: vec![*id], revision, events, fragment }),
-            }
-        }
-    }
-
-    /// The state jumped from revision `before`, as after an installed snapshot, without single changes. Synced
-    /// watchers catch up from the view; those that start at a later revision keep waiting.
-    fn jump(&mut self, before: i64) {
-        let revision = self.latest.view.keyspace.revision();
-        let seen = if self.config.bugs.has(SeededBug::RestoreWatchMinRev) { 0 } else { before };
-        for (stream_id, stream) in &mut self.streams {
-            for (id, watcher) in &mut stream.watchers {
-                let State::Synced { from } = watcher.state else { continue };
-                let next = from.max(seen + 1);
-                if next > revision {
-                    continue;
-                }
-                watcher.state = State::Lagging { next };
-                self.index.remove(&watcher.range, (*stream_id, *id));
-                stream.lagging.insert(*id);
-                self.slow += 1;
-            }
-            stream.schedule(*stream_id, &mut self.lagging);
-        }
-    }
-
-    /// Offers one revision's events to synced watchers. If the stream is full, they lag from there on.
-    fn deliver(&mut self, stream_id: StreamId, reply: SharedReply, sink: &mut impl Sink) {
-        let Some(stream) = self.streams.get_mut(&stream_id) else { return };
-        let refused = if stream.full { Err(reply) } else { sink.offer(stream_id, reply) };
-        let Err(SharedReply { watch_ids, revision, .. }) = refused else { return };
-        for id in watch_ids {
-            let Some(watcher) = stream.watchers.get_mut(&id) else { continue };
-            watcher.state = State::Lagging { next: revision };
-            self.index.remove(&watcher.range, (stream_id, id));
-            stream.lagging.insert(id);
-            self.slow += 1;
-        }
-        stream.full = true;
+    /// A synced watcher becomes slow, and will read from revision `next` on.
+    pub(super) fn fall_behind(&mut self, (stream_id, id): WatcherId, next: i64) {
+        let stream = self.streams.get_mut(&stream_id).expect("a synced watcher's stream is open");
+        let watcher = stream.watchers.get_mut(&id).expect("a synced watcher is known");
+        watcher.state = State::Lagging { next };
+        self.index.remove(&watcher.range, (stream_id, id));
+        stream.lagging.insert(id);
         stream.schedule(stream_id, &mut self.lagging);
-    }
-
-    fn serve_lagging(&mut self, sink: &mut impl Sink) {
-        use core::ops::Bound::{Excluded, Unbounded};
-        let mut cost = 0;
-        for _ in 0..self.config.limits.watch_slices {
-            // Bound the work per turn: other tasks share this thread.
-            if cost >= self.config.slice_changes_max {
-                return;
-            }
-            let behind = self.last_served.map_or(Unbounded, Excluded);
-            let next = self.lagging.range((behind, Unbounded)).next().or_else(|| self.lagging.first());
-            let Some(id) = next.copied() else { return };
-            self.last_served = Some(id);
-            cost += self.serve(id, sink);
-        }
-    }
-
-    /// Serves the next slow watcher of a stream, and those after it that read the same. Returns the cost.
-    fn serve(&mut self, stream_id: StreamId, sink: &mut impl Sink) -> usize {
-        let stream = self.streams.get_mut(&stream_id).expect("a stream with slow watchers is open");
-        let Some(id) = stream.next_lagging() else {
-            unreachable!("only streams with slow watchers are served")
-        };
-        let watcher = stream.watchers.get(&id).expect("a slow watcher is known");
-        let State::Lagging { next } = watcher.state else {
-            unreachable!("only slow watchers are in `lagging`");
-        };
-        let reads_the_same =
-            |id: &&i64| stream.watchers.get(*id).is_some_and(|other| other.reads_like(watcher));
-        let mut watch_ids: Vec<i64> =
-            stream.lagging.range(id..).take_while(reads_the_same).copied().collect();
-        let (then, cost) = match catch_up::slice(&self.latest.view, watcher, next, &self.config) {
-            Slice::Compacted => {
-                for id in &watch_ids {
-                    // Revision 0 and no reason, as in etcd: clients read the compaction revision.
-                    let canceled = WatchResponse {
-                        canceled: true,
-                        compact_revision: self.latest.view.keyspace.compact_revision(),
-                        ..response(*id, 0)
-                    };
-                    sink.control(stream_id, canceled);
-                }
-                (State::Compacted, watch_ids.len())
-            }
-            Slice::Events { events, then, cost } => {
-                if !events.is_empty() {
-                    let (revision, fragment) = (self.latest.view.keyspace.revision(), watcher.fragment);
-                    let reply = SharedReply { watch_ids: watch_ids.clone(), revision, events, fragment };
-                    if let Err(refused) = sink.offer(stream_id, reply) {
-                        watch_ids.truncate(watch_ids.len() - refused.watch_ids.len());
-                        stream.full = true;
-                    }
-                    for id in &watch_ids {
-                        stream.watchers.get_mut(id).expect("a slow watcher is known").busy = true;
-                    }
-                }
-                (then, cost + watch_ids.len())
-            }
-        };
-        stream.last_served = watch_ids.last().copied().or(stream.last_served);
-        for id in watch_ids {
-            let watcher = stream.watchers.get_mut(&id).expect("a slow watcher is known");
-            watcher.state = then;
-            if !watcher.is_lagging() {
-                stream.lagging.remove(&id);
-                self.slow -= 1;
-            }
-            if let State::Synced { .. } = then {
-                self.index.insert(&watcher.range, (stream_id, id));
-            }
-        }
-        stream.schedule(stream_id, &mut self.lagging);
-        cost
+        self.slow += 1;
     }
 
     fn create(&mut self, stream_id: StreamId, request: &WatchCreateRequest, sink: &mut impl Sink) {
@@ -424,6 +284,9 @@ impl Hub {
             stream.schedule(stream_id, &mut self.lagging);
             self.slow += 1;
         }
+        if request.start_revision > revision {
+            stream.future_starts.insert((request.start_revision, id));
+        }
         stream.watchers.insert(id, Watcher::new(request, range, state));
         self.watchers += 1;
         sink.control(stream_id, WatchResponse { created: true, ..response(id, revision) });
@@ -433,25 +296,22 @@ impl Hub {
         let revision = self.latest.view.keyspace.revision();
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
         // etcd does not answer for an unknown id.
-        let Some(watcher) = stream.watchers.remove(&id) else { return };
-        stream.lagging.remove(&id);
+        let Some(watcher) = stream.remove(id) else { return };
         stream.schedule(stream_id, &mut self.lagging);
         self.forget((stream_id, id), &watcher);
         sink.control(stream_id, WatchResponse { canceled: true, ..response(id, revision) });
     }
 
-    fn close(&mut self, stream_id: StreamId) {
-        let Some(stream) = self.streams.remove(&stream_id) else { return };
-        self.lagging.remove(&stream_id);
-        for (id, watcher) in &stream.watchers {
-            self.forget((stream_id, *id), watcher);
-            if self.config.bugs.has(SeededBug::ClosedStreamStaysIndexed) {
-                self.index.insert(&watcher.range, (stream_id, *id));
-            }
+    fn close(&mut self, id: StreamId) {
+        self.require_leader.remove(&id);
+        self.lagging.remove(&id);
+        self.job = self.streams.remove(&id).map(|stream| Job::Sweep(Sweep::Close { id, stream }));
+        if self.streams.is_empty() {
+            self.catch_up.forget_slices();
         }
     }
 
-    fn forget(&mut self, id: WatcherId, watcher: &Watcher) {
+    pub(super) fn forget(&mut self, id: WatcherId, watcher: &Watcher) {
         self.watchers -= 1;
         match watcher.state {
             State::Synced { .. } => self.index.remove(&watcher.range, id),
@@ -464,43 +324,10 @@ impl Hub {
     fn progress_request(&mut self, stream_id: StreamId, sink: &mut impl Sink) {
         let revision = self.latest.view.keyspace.revision();
         let Some(stream) = self.streams.get(&stream_id) else { return };
-        let are_current = stream.watchers.values().all(|watcher| watcher.is_current(revision))
-            || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
+        let are_current =
+            stream.is_current(revision) || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
         if !stream.watchers.is_empty() && are_current {
             sink.control(stream_id, response(-1, revision));
-        }
-    }
-
-    fn tick(&mut self, now: Moment, sink: &mut impl Sink) {
-        if self.leaderless_end().is_some_and(|end| end <= now) {
-            let ended: Vec<StreamId> =
-                self.streams.iter().filter(|(_, stream)| stream.require_leader).map(|(id, _)| *id).collect();
-            for stream in ended {
-                self.close(stream);
-                sink.end(stream, StreamEnd(ClientError::NoLeader));
-            }
-        }
-        if now < self.progress_at {
-            return;
-        }
-        self.progress_at = now + self.config.progress_interval;
-        let revision = self.latest.view.keyspace.revision();
-        for (stream_id, stream) in &mut self.streams {
-            let mut watch_ids = Vec::new();
-            for (id, watcher) in &mut stream.watchers {
-                let idle = !core::mem::take(&mut watcher.busy);
-                let current =
-                    watcher.is_current(revision) || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
-                if watcher.progress_notify && idle && current {
-                    watch_ids.push(*id);
-                }
-            }
-            // A full stream has events to read first; the next tick tries again.
-            if !watch_ids.is_empty() && !stream.full {
-                let reply = SharedReply { watch_ids, revision, events: Events::default(), fragment: false };
-                stream.full = sink.offer(*stream_id, reply).is_err();
-            }
-            stream.schedule(*stream_id, &mut self.lagging);
         }
     }
 }

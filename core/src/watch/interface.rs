@@ -1,5 +1,5 @@
 //! The inputs and outputs of a [`Hub`](super::Hub).
-use super::reply::SharedReply;
+use super::{draft::Draft, events::Deferred, reply::SharedReply};
 use crate::{ClientError, Limits, SeededBugs, Span, StateUpdate};
 use alloc::sync::Arc;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -14,6 +14,8 @@ pub(super) type WatcherId = (StreamId, i64);
 #[derive(Debug)]
 pub enum HubInput {
     StateUpdate(Arc<StateUpdate>),
+    /// The newest state, in place of updates that the hub was too slow for. Watchers catch up from its view.
+    Skipped(Arc<StateUpdate>),
     /// A new stream. With `require_leader` it ends after some time without a leader.
     Open {
         stream: StreamId,
@@ -48,6 +50,8 @@ pub trait Sink {
     fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply>;
     /// Sends the reply to a client's request. There is always space: clients send no more requests than that.
     fn control(&mut self, stream: StreamId, response: WatchResponse);
+    /// Starts to encode events that are too heavy for a turn. Replies keep their order: a stream waits for the result.
+    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred>;
     /// Ends the stream.
     fn end(&mut self, stream: StreamId, end: StreamEnd);
 }
@@ -57,7 +61,7 @@ pub struct HubConfig {
     /// The interval of progress notifications to idle watchers.
     pub progress_interval: Span,
     pub election_timeout: Span,
-    /// The maximum of changes read per turn for slow watchers. The last revision is read to its end.
+    /// The maximum of changes read per turn for slow watchers, unless `Limits::watch_fan_out_changes` is lower.
     pub slice_changes_max: usize,
     pub limits: Limits,
     pub bugs: SeededBugs,

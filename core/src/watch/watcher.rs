@@ -2,16 +2,28 @@
 use crate::KeyRange;
 use detcd_proto::etcdserverpb::{WatchCreateRequest, watch_create_request::FilterType};
 
-#[derive(Debug)]
-pub struct Watcher {
-    pub range: KeyRange,
+/// Watchers with the same range and options receive the same events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Options {
     no_put: bool,
     no_delete: bool,
     pub prev_kv: bool,
+}
+
+impl Options {
+    pub fn wants(self, is_delete: bool) -> bool {
+        !(if is_delete { self.no_delete } else { self.no_put })
+    }
+}
+
+#[derive(Debug)]
+pub struct Watcher {
+    pub range: KeyRange,
+    pub options: Options,
     pub fragment: bool,
     pub progress_notify: bool,
     /// The revision that the client asked for; 0 means the next one.
-    start_revision: i64,
+    pub start_revision: i64,
     pub state: State,
     /// An event was delivered since the last tick of progress notifications.
     pub busy: bool,
@@ -32,9 +44,11 @@ impl Watcher {
         let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
         Watcher {
             range,
-            no_put: filters(FilterType::Noput),
-            no_delete: filters(FilterType::Nodelete),
-            prev_kv: request.prev_kv,
+            options: Options {
+                no_put: filters(FilterType::Noput),
+                no_delete: filters(FilterType::Nodelete),
+                prev_kv: request.prev_kv,
+            },
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             start_revision: request.start_revision,
@@ -43,19 +57,14 @@ impl Watcher {
         }
     }
 
-    pub fn wants(&self, is_delete: bool) -> bool {
-        !(if is_delete { self.no_delete } else { self.no_put })
-    }
-
     pub fn is_lagging(&self) -> bool {
         matches!(self.state, State::Lagging { .. })
     }
 
     /// Whether both receive the same events next.
     pub fn reads_like(&self, other: &Watcher) -> bool {
-        let options =
-            |watcher: &Watcher| (watcher.no_put, watcher.no_delete, watcher.prev_kv, watcher.fragment);
-        self.state == other.state && options(self) == options(other) && self.range == other.range
+        (self.state, self.options, self.fragment, &self.range)
+            == (other.state, other.options, other.fragment, &other.range)
     }
 
     /// Whether the watcher has seen everything up to `revision` and does not wait for a later start.

@@ -19,7 +19,6 @@ use std::{
     future::poll_fn,
     sync::Arc,
     task::{Context, Poll, ready},
-    vec,
 };
 
 /// The request side of a stream. Dropping it does not end the stream.
@@ -35,6 +34,8 @@ pub struct WatchReplies {
     config: Arc<Config>,
     /// The header of the events that are being read.
     header: Header,
+    /// The next reply, while a worker encodes its events.
+    deferred: Option<SharedReply>,
     /// The reply that is being read.
     current: Option<Current>,
 }
@@ -47,10 +48,11 @@ enum Current {
 /// Events for several watchers, of which at least one has yet to read them.
 struct Shared {
     reply: SharedReply,
+    events: Bytes,
     /// The number of watchers that have read everything.
     done: usize,
-    /// The rest for the next watcher: encoded events, and whether more follow.
-    fragments: vec::IntoIter<(Bytes, bool)>,
+    /// The events after the fragments that the next watcher has read; empty before its first fragment.
+    rest: Bytes,
 }
 
 /// An encoded response header. An event to a thousand streams needs a thousand of them, so only what changes is encoded
@@ -87,6 +89,7 @@ impl<R: Runtime> Node<R> {
             latest_state: self.0.latest_state.clone(),
             config: self.0.config.clone(),
             header: Header::new(&self.0.config),
+            deferred: None,
             current: None,
         };
         Ok((WatchRequests { stream, node: self.clone() }, replies))
@@ -149,7 +152,13 @@ impl WatchReplies {
         if self.current.is_some() {
             return Poll::Ready(Ok(()));
         }
-        let (reply, room) = match ready!(self.stream.outbox.poll_next(cx)) {
+        let deferred =
+            self.deferred.take().map(|reply| Next::Reply { reply: Reply::Events(reply), room: false });
+        let next = match deferred {
+            Some(next) => next,
+            None => ready!(self.stream.outbox.poll_next(cx)),
+        };
+        let (reply, room) = match next {
             Next::Reply { reply, room } => (reply, room),
             Next::End(why) => return Poll::Ready(Err(why)),
         };
@@ -157,9 +166,14 @@ impl WatchReplies {
             self.stream.has_room();
         }
         self.current = Some(match reply {
-            Reply::Events(reply) => {
+            Reply::Events(mut reply) => {
+                let Poll::Ready(events) = reply.events.poll_take(cx) else {
+                    self.deferred = Some(reply);
+                    return Poll::Pending;
+                };
+                let events = events.ok_or(ClientError::Stopped)?;
                 self.header.set(reply.revision, self.term());
-                Current::Shared(Shared { reply, done: 0, fragments: Vec::new().into_iter() })
+                Current::Shared(Shared { reply, events, done: 0, rest: Bytes::new() })
             }
             Reply::Control(response) => {
                 let revision = response.header.map_or(0, |header| header.revision);
@@ -211,7 +225,7 @@ impl WatchReplies {
         head: impl Fn(usize) -> [u8; HEAD],
     ) -> bool {
         let Current::Shared(shared) = self.current.as_mut().expect("a reply is ready") else { return false };
-        if shared.reply.fragment || shared.reply.events.bytes().len() >= shared_min {
+        if shared.reply.fragment || shared.events.len() >= shared_min {
             return false;
         }
         shared.encode_alike(&self.header, into, bytes_max, head);
@@ -257,18 +271,17 @@ impl Shared {
         append_id(watch_id, into);
         if !self.reply.fragment {
             self.done += 1;
-            return append(self.reply.events.bytes(), into, shared_min);
+            return append(&self.events, into, shared_min);
         }
-        if self.fragments.len() == 0 {
-            let bytes_max = config.watch_fragment_bytes.unwrap_or(config.max_request_bytes + OVERHEAD_BYTES);
-            let fragments = watch::fragments(&self.reply.events, into.len() - begun, bytes_max, config.bugs);
-            self.fragments = fragments.into_iter();
+        if self.rest.is_empty() {
+            self.rest = self.events.clone();
         }
-        let (events, more) = self.fragments.next().expect("a response has at least one fragment");
+        let bytes_max = config.watch_fragment_bytes.unwrap_or(config.max_request_bytes + OVERHEAD_BYTES);
+        let (events, more) = watch::next_fragment(&mut self.rest, into.len() - begun, bytes_max, config.bugs);
         if more {
             into.extend_from_slice(&[FRAGMENT, 1]);
         }
-        self.done += usize::from(self.fragments.len() == 0);
+        self.done += usize::from(self.rest.is_empty());
         append(&events, into, shared_min)
     }
 
@@ -280,7 +293,7 @@ impl Shared {
         bytes_max: usize,
         head: impl Fn(usize) -> [u8; HEAD],
     ) {
-        let (header, events) = (&header.field, self.reply.events.bytes());
+        let (header, events) = (&header.field, &self.events);
         let ids = self.reply.watch_ids.get(self.done..).unwrap_or_default();
         let len = |id: i64| header.len() + id_len(id) + events.len();
         let fitting = bytes_max.saturating_sub(into.len()) / (HEAD + len(-1));
@@ -377,7 +390,7 @@ mod tests {
         let shared = || {
             let events = watch::Events::default();
             let reply = SharedReply { watch_ids: watch_ids.clone(), revision: 300, events, fragment: false };
-            Shared { reply, done: 0, fragments: Vec::new().into_iter() }
+            Shared { reply, events: Bytes::new(), done: 0, rest: Bytes::new() }
         };
         let (mut expected, mut one) = (Vec::new(), shared());
         for _ in &watch_ids {

@@ -93,9 +93,7 @@ fn a_long_past_is_sent_in_replies_of_a_thousand_revisions() {
         world.put("a", &format!("{number}"));
     }
     world.watch(A, "a", "", 1);
-    while world.wake.is_some_and(|wake| wake <= world.now) {
-        world.turn([]);
-    }
+    world.settle();
     let replies = world.replies();
     let events: Vec<usize> = replies[1..].iter().map(|line| line.matches("put").count()).collect();
     assert_eq!(events, [1000, 1000, 500]);
@@ -108,38 +106,28 @@ fn a_slice_of_the_past_ends_after_a_whole_revision() {
         world.write(&[("a", Some(value)), ("b", Some(value))]);
     }
     world.watch(A, "a", "c", 2);
-    while world.wake.is_some_and(|wake| wake <= world.now) {
-        world.turn([]);
-    }
+    world.settle();
     assert_eq!(world.replies()[1..], ["1 #0 @3 put a=1@2 put b=1@2", "1 #0 @3 put a=2@3 put b=2@3"]);
 }
 
 #[test]
 fn watchers_with_much_to_read_do_not_delay_a_turn() {
     let mut world = World::new();
-    world.put("mine", "1");
     for _ in 0..110 {
         let keys: Vec<String> = (0..100).map(|n| format!("k{n}")).collect();
         let changes: Vec<(&str, Option<&str>)> = keys.iter().map(|key| (&key[..], Some("v"))).collect();
         world.write(&changes);
     }
-    // Neighbours have different options, so that none reads for another.
+    // Each range is different and contains all keys, so every watcher scans the log itself.
     world.turn((0..30).map(|number| {
-        let create = WatchCreateRequest { prev_kv: number % 2 == 0, ..create("mine", "", 2) };
+        let create = WatchCreateRequest { filters: vec![0], ..create("a", &format!("z{number}"), 2) };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         HubInput::Request { stream: A, request }
     }));
-    let heard = |lines: &[String]| lines.iter().filter(|line| line.ends_with("put mine=1@2")).count();
-    let mut lines = world.replies();
-    assert_eq!(heard(&lines), 1, "the first watcher uses up the turn's budget");
-    let mut turns = 1;
-    while world.wake == Some(world.now) {
-        turns += 1;
-        world.turn([]);
-        lines.extend(world.replies());
-    }
-    assert_eq!(heard(&lines), 30, "every watcher is served in the end");
-    assert!((30..70).contains(&turns), "{turns}");
+    assert_eq!(world.hub.census().slow, 30);
+    let turns = 1 + world.settle();
+    assert!((60..=90).contains(&turns), "{turns} turns for 30 times three slices");
+    assert_eq!(world.hub.census().slow, 0);
 }
 
 #[test]
@@ -161,6 +149,8 @@ fn slow_watchers_that_read_the_same_are_served_together() {
     world.sink.room.clear();
     world.turn([HubInput::Room { stream: A }]);
     let replies = world.replies();
-    assert_eq!(replies, ["1 #2 @4 put a=1@2 put a=2@3 put a=3@4", "1 #0 @4 put a=3@4", "1 #1 @4 put a=3@4"]);
+    // The third watcher first gets the slice that the others have read.
+    let rest = |id| format!("1 #{id} @4 put a=3@4");
+    assert_eq!(replies, ["1 #2 @4 put a=1@2 put a=2@3".into(), rest(0), rest(1), rest(2)]);
     assert_eq!(world.hub.census().slow, 0);
 }

@@ -1,4 +1,6 @@
 mod behind;
+mod large;
+mod model;
 mod shared;
 
 use super::*;
@@ -15,7 +17,9 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
+use core::task::{Context, Poll, Waker};
 use detcd_proto::{
+    Message as _,
     etcdserverpb::{
         WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
         watch_request::RequestUnion,
@@ -33,9 +37,43 @@ struct Recorder {
     lines: Vec<String>,
     /// The event replies that a stream still takes; without an entry, any number.
     room: BTreeMap<StreamId, usize>,
+    /// The number of deferred drafts.
+    deferred: usize,
+    /// Accepted replies, as an outbox holds them.
+    unread: Vec<SharedReply>,
+}
+
+#[derive(Debug)]
+struct Encoded(Bytes);
+
+impl Deferred for Encoded {
+    fn poll_encoded(&self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        Poll::Ready(Some(self.0.clone()))
+    }
+}
+
+fn encode(mut draft: Draft) -> Arc<dyn Deferred> {
+    let limits = Limits { watch_fan_out_changes: 3, ..Limits::default() };
+    Arc::new(Encoded(core::iter::repeat_with(|| draft.encode_slice(&limits)).flatten().next().unwrap()))
+}
+
+/// The response to one of the watchers.
+fn response_to(watch_id: i64, reply: &SharedReply) -> WatchResponse {
+    let Poll::Ready(Some(bytes)) = reply.events.clone().poll_take(&mut Context::from_waker(Waker::noop()))
+    else {
+        panic!("the tests encode at once");
+    };
+    let events = WatchResponse::decode(bytes).unwrap().events;
+    assert_eq!(events.len(), reply.events.len());
+    WatchResponse { events, ..reply::response(watch_id, reply.revision) }
 }
 
 impl Sink for Recorder {
+    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
+        self.deferred += 1;
+        encode(draft)
+    }
+
     fn offer(&mut self, stream: StreamId, mut reply: SharedReply) -> Result<(), SharedReply> {
         while let Some(&watch_id) = reply.watch_ids.first() {
             match self.room.get_mut(&stream) {
@@ -43,9 +81,10 @@ impl Sink for Recorder {
                 Some(room) => *room -= 1,
                 None => {}
             }
-            self.lines.push(format!("{} {}", stream.0, show(&reply.response(watch_id))));
+            self.lines.push(format!("{} {}", stream.0, show(&response_to(watch_id, &reply))));
             reply.watch_ids.remove(0);
         }
+        self.unread.push(reply);
         Ok(())
     }
 
@@ -129,12 +168,16 @@ impl World {
     }
 
     fn with(bugs: SeededBugs, slice_changes_max: usize) -> World {
+        World::limited(bugs, slice_changes_max, Limits::default())
+    }
+
+    fn limited(bugs: SeededBugs, slice_changes_max: usize, limits: Limits) -> World {
         let store = Store::new(bugs);
         let config = HubConfig {
             progress_interval: Span::secs(600),
             election_timeout: Span::secs(1),
             slice_changes_max,
-            limits: Limits::default(),
+            limits,
             bugs,
         };
         let first = state_update(&store, Vec::new(), false, None);
@@ -157,6 +200,16 @@ impl World {
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = HubInput>) {
         self.wake = self.hub.turn(self.now, inputs.into_iter(), &mut self.sink);
+    }
+
+    /// Runs turns until nothing is due, and returns their number.
+    fn settle(&mut self) -> usize {
+        let mut turns = 0;
+        while self.wake.is_some_and(|wake| wake <= self.now) {
+            self.turn([]);
+            turns += 1;
+        }
+        turns
     }
 
     fn update(&mut self, changes: Vec<crate::store::Change>) {
@@ -410,6 +463,10 @@ struct Replies {
 }
 
 impl Sink for Replies {
+    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
+        encode(draft)
+    }
+
     fn offer(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         if self.is_full {
             return Err(reply);
@@ -455,9 +512,7 @@ fn a_refused_progress_notification_causes_no_busy_loop() {
     assert!(world.wake.is_none_or(|wake| wake > world.now));
     world.sink.room.clear();
     world.turn([HubInput::Room { stream: A }]);
-    while world.wake.is_some_and(|wake| wake <= world.now) {
-        world.turn([]);
-    }
+    world.settle();
     let events: usize = world.replies().iter().map(|line| line.matches("put").count()).sum();
     assert_eq!(events, 1500);
 }
@@ -519,7 +574,7 @@ proptest! {
             };
             KeyRange::new(Bytes::from(start.clone()), end)
         };
-        let mut index = super::index::Index::default();
+        let mut index = super::index::Index::new(Rng::from_seed(1));
         for (id, shape) in ranges.iter().enumerate() {
             index.insert(&range(shape), (A, id as i64));
         }
@@ -528,11 +583,19 @@ proptest! {
         }
         for key in &keys {
             let mut found = Vec::new();
-            index.watching(SeededBugs::NONE, key.as_bytes(), 7, &mut found);
+            let mut containing = Vec::from_iter(index.single(key.as_bytes()));
+            let mut last = None;
+            while let Some(range) = index.first_interval(key.as_bytes(), |range| Some(range) <= last) {
+                containing.push(range.clone());
+                last = Some(range);
+            }
+            for range in &containing {
+                found.extend(index.watchers(range, None));
+            }
             found.sort_unstable();
-            let expected: Vec<((StreamId, i64), usize)> = ranges.iter().enumerate()
+            let expected: Vec<(StreamId, i64)> = ranges.iter().enumerate()
                 .filter(|(id, shape)| !removed[*id] && range(shape).contains(key.as_bytes()))
-                .map(|(id, _)| ((A, id as i64), 7)).collect();
+                .map(|(id, _)| (A, id as i64)).collect();
             prop_assert_eq!(found, expected);
         }
     }
@@ -570,9 +633,7 @@ proptest! {
         }
         world.sink.room.clear();
         world.turn([HubInput::Room { stream: A }]);
-        while world.wake.is_some_and(|wake| wake <= world.now) {
-            world.turn([]);
-        }
+        world.settle();
         for (stream, expected) in ["1 ", "2 "].iter().zip(expected) {
             let heard: Vec<String> = world.sink.lines.iter()
                 .filter(|line| line.starts_with(stream))

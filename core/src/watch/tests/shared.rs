@@ -1,6 +1,5 @@
 //! Encoded events, and the watchers that share them.
 use super::*;
-use detcd_proto::Message as _;
 
 /// Watchers of one revision, with and without the pairs before, on two streams.
 fn watchers_with_different_options(world: &mut World) {
@@ -47,7 +46,7 @@ proptest! {
         bytes_max in 1usize..1500,
     ) {
         let mut store = Store::new(SeededBugs::NONE);
-        let mut events = super::events::Encoder::default();
+        let mut events = Vec::new();
         let mut messages = Vec::new();
         for (len, is_delete) in values {
             let mut write = store.begin();
@@ -56,7 +55,9 @@ proptest! {
                 write.delete(b"a");
             }
             for change in write.finish() {
-                events.add(&change.record, change.prev.as_ref());
+                let len = events.len() + events::encoded_len(&change.record, change.prev.as_ref());
+                events::encode(&change.record, change.prev.as_ref(), &mut events);
+                prop_assert_eq!(events.len(), len);
                 messages.push(mvccpb::Event {
                     r#type: i32::from(change.is_delete()),
                     kv: Some(change.record.to_kv()),
@@ -64,12 +65,15 @@ proptest! {
                 });
             }
         }
-        let (watch_ids, revision, events) = (vec![7], 3, events.finish());
-        let reply = SharedReply { watch_ids, revision, events, fragment: true };
-        let response = reply.response(7);
+        let mut rest = Bytes::from(events);
+        let events = Events::encoded(rest.clone(), messages.len());
+        let response = response_to(7, &SharedReply { watch_ids: vec![7], revision: 3, events, fragment: true });
         prop_assert_eq!(&response.events, &messages);
         let head = WatchResponse { events: Vec::new(), ..response.clone() };
-        let encoded = fragments(&reply.events, head.encoded_len(), bytes_max, SeededBugs::NONE);
+        let mut encoded = Vec::new();
+        while !rest.is_empty() {
+            encoded.push(next_fragment(&mut rest, head.encoded_len(), bytes_max, SeededBugs::NONE));
+        }
         let pieces = split(response, bytes_max, SeededBugs::NONE);
         prop_assert_eq!(encoded.len(), pieces.len());
         for ((bytes, more), piece) in encoded.iter().zip(pieces) {

@@ -1,0 +1,189 @@
+//! Sends the changes of a state update to the synced watchers, in slices. Each revision is first matched against the
+//! watched ranges, and then delivered to their watchers in batches.
+use super::{
+    budget::Budget,
+    draft::{self, Selection},
+    events::Events,
+    hub::Hub,
+    index::Index,
+    interface::{HubConfig, Sink, WatcherId},
+    matching::{Matched, Matching},
+    reply::SharedReply,
+    watcher::{Options, State},
+};
+use crate::{SeededBug, StateUpdate};
+use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
+
+/// The progress through the hub's latest update.
+#[derive(Debug, Default)]
+pub struct FanOut {
+    matching: Matching,
+    /// The revision that is matched and being delivered.
+    revision: Option<i64>,
+    /// The last watcher of the first matched range that has been in a batch.
+    last_batched: Option<WatcherId>,
+    /// The watchers of the batch that are not served yet, descending, each with its position in `Encodings::groups`.
+    batch: Vec<(WatcherId, usize)>,
+    encodings: Encodings,
+}
+
+/// Encodes each selection of a revision once.
+#[derive(Debug, Default)]
+struct Encodings {
+    /// The ranges of the batch, with the events for the options that have been seen.
+    groups: Vec<(Matched, Vec<(Options, Events)>)>,
+    /// Different ranges often contain the same changes.
+    by_selection: BTreeMap<Selection, Events>,
+}
+
+impl FanOut {
+    /// Takes the next watchers of the matched ranges, so that those of one stream can share replies.
+    fn fill_batch(&mut self, index: &mut Index, batch_max: usize, budget: &mut Budget) {
+        let groups = &mut self.encodings.groups;
+        groups.clear();
+        while self.batch.len() < batch_max
+            && groups.len() < batch_max
+            && let Some(first) = self.matching.matched.first_entry()
+        {
+            let (room, group) = (batch_max - self.batch.len(), groups.len());
+            let watchers = index.watchers(first.key(), self.last_batched.take());
+            self.batch.extend(watchers.take(room).map(|watcher| (watcher, group)));
+            if self.batch.len() == batch_max {
+                self.last_batched = self.batch.last().map(|(watcher, _)| *watcher);
+                groups.push((first.get().clone(), Vec::new()));
+            } else {
+                groups.push((first.remove(), Vec::new()));
+            }
+        }
+        budget.spend(groups.len());
+        self.batch.sort_unstable_by(|a, b| b.cmp(a));
+    }
+}
+
+impl Encodings {
+    fn has_events(&self, group: usize, options: Options) -> bool {
+        let (matched, _) = &self.groups[group];
+        matched.has_put && options.wants(false) || matched.has_delete && options.wants(true)
+    }
+
+    fn events(
+        &mut self,
+        (group, options): (usize, Options),
+        update: &Arc<StateUpdate>,
+        config: &HubConfig,
+        budget: &mut Budget,
+        sink: &mut impl Sink,
+    ) -> &Events {
+        let (matched, known) = &mut self.groups[group];
+        if let Some(at) = known.iter().position(|(other, _)| *other == options) {
+            return &known[at].1;
+        }
+        // Bounded by the operations of a transaction, not by the keys that they change.
+        budget.spend(matched.runs.len());
+        let runs = matched.runs.iter().filter(|run| options.wants(update.changes[run.start].is_delete()));
+        let mut selection =
+            Selection { prev_kv: options.prev_kv, runs: runs.map(|run| (run.start, run.end)).collect() };
+        // With the bug, all watchers get what the first one asked for.
+        let is_foreign = config.bugs.has(SeededBug::ForeignEncoding);
+        let foreign = is_foreign.then(|| Selection { prev_kv: !options.prev_kv, ..selection.clone() });
+        if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
+            selection = foreign;
+        }
+        if self.by_selection.len() > config.limits.watch_fan_out_changes {
+            self.by_selection.clear();
+        }
+        let encode = |selection: &Selection| draft::of_update(update, selection, config, budget, sink);
+        known.push((options, self.by_selection.entry(selection).or_insert_with_key(encode).clone()));
+        &known[known.len() - 1].1
+    }
+}
+
+impl Hub {
+    /// Continues a fan-out. True when it is done.
+    pub(super) fn fan_out(&mut self, job: &mut FanOut, budget: &mut Budget, sink: &mut impl Sink) -> bool {
+        loop {
+            if job.batch.is_empty() && job.matching.matched.is_empty() && job.revision.take().is_some() {
+                if job.matching.is_done(&self.latest.changes) {
+                    return true;
+                }
+                job.encodings.by_selection.clear();
+            }
+            if budget.is_spent() {
+                return false;
+            }
+            match job.revision {
+                None => {
+                    job.revision =
+                        job.matching.advance(&self.latest.changes, &self.index, self.config.bugs, budget)
+                }
+                Some(_) if job.batch.is_empty() => {
+                    job.fill_batch(&mut self.index, self.config.limits.watch_fan_out_changes, budget);
+                }
+                Some(revision) => self.deliver(job, revision, budget, sink),
+            }
+        }
+    }
+
+    /// Serves the next stream of the batch: one reply for consecutive watchers that receive the same events. If the stream
+    /// is full, its watchers lag from this revision on.
+    fn deliver(&mut self, job: &mut FanOut, revision: i64, budget: &mut Budget, sink: &mut impl Sink) {
+        let Some(&((stream_id, first), _)) = job.batch.last() else { return };
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
+            job.batch.pop();
+            return budget.spend(1);
+        };
+        let (mut reply, mut refused) = (None::<SharedReply>, Vec::new());
+        let mut following = stream.watchers.range_mut(first..);
+        while !budget.is_spent()
+            && let Some(((_, id), group)) = job.batch.pop_if(|((of, _), _)| *of == stream_id)
+        {
+            budget.spend(1);
+            // Often all watchers of a stream are due, so the next one needs no lookup.
+            let watcher = match following.next() {
+                Some((next, watcher)) if *next == id => watcher,
+                _ => {
+                    following = stream.watchers.range_mut(id..);
+                    following.next().expect("a synced watcher is known").1
+                }
+            };
+            let State::Synced { from } = watcher.state else { continue };
+            let has_begun = revision >= from || self.config.bugs.has(SeededBug::FutureRevWatch);
+            if !has_begun || !job.encodings.has_events(group, watcher.options) {
+                continue;
+            }
+            watcher.busy = true;
+            if stream.full {
+                refused.push(id);
+                continue;
+            }
+            let events =
+                job.encodings.events((group, watcher.options), &self.latest, &self.config, budget, sink);
+            if self.config.bugs.has(SeededBug::FanOutInOneTurn) {
+                budget.spend(events.len());
+            }
+            let fragment = watcher.fragment;
+            match &mut reply {
+                Some(last) if last.fragment == fragment && last.events.is_shared_with(events) => {
+                    last.watch_ids.push(id);
+                }
+                _ => {
+                    let next =
+                        SharedReply { watch_ids: vec![id], revision, events: events.clone(), fragment };
+                    if let Some(Err(last)) = reply.replace(next).map(|last| sink.offer(stream_id, last)) {
+                        stream.full = true;
+                        refused.extend(last.watch_ids);
+                    }
+                }
+            }
+        }
+        if let Some(Err(last)) =
+            reply.map(|last| if stream.full { Err(last) } else { sink.offer(stream_id, last) })
+        {
+            stream.full = true;
+            refused.extend(last.watch_ids);
+        }
+        for id in refused {
+            self.fall_behind((stream_id, id), revision);
+        }
+    }
+}

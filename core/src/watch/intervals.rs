@@ -1,0 +1,128 @@
+//! An interval tree: a treap ordered by the start of each range, in which a node knows the highest end below it
+//! (Cormen et al., Introduction to Algorithms, §14.3).
+use crate::{KeyRange, key::End};
+use alloc::boxed::Box;
+use core::cmp::Ordering;
+
+/// Maps ranges that are not single keys to values.
+#[derive(Debug)]
+pub struct Intervals<V> {
+    root: Link<V>,
+    len: usize,
+}
+
+type Link<V> = Option<Box<Node<V>>>;
+
+#[derive(Debug)]
+struct Node<V> {
+    range: KeyRange,
+    value: V,
+    /// Not below the priorities of the children.
+    priority: u64,
+    /// The highest end in this subtree.
+    reach: End,
+    left: Link<V>,
+    right: Link<V>,
+}
+
+impl<V> Intervals<V> {
+    pub fn new() -> Intervals<V> {
+        Intervals { root: None, len: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn get_mut(&mut self, range: &KeyRange) -> Option<&mut V> {
+        let mut node = self.root.as_mut()?;
+        loop {
+            node = match range.cmp(&node.range) {
+                Ordering::Less => node.left.as_mut()?,
+                Ordering::Equal => return Some(&mut node.value),
+                Ordering::Greater => node.right.as_mut()?,
+            };
+        }
+    }
+
+    /// Adds a range that is not in the tree. Random priorities keep the depth logarithmic whatever clients watch.
+    pub fn insert(&mut self, range: KeyRange, value: V, priority: u64) {
+        let (left, right) = split(self.root.take(), &|other| *other < range);
+        let node = Node { reach: range.end.clone(), range, value, priority, left: None, right: None };
+        self.root = join(join(left, Some(Box::new(node))), right);
+        self.len += 1;
+    }
+
+    pub fn remove(&mut self, range: &KeyRange) {
+        let (left, rest) = split(self.root.take(), &|other| other < range);
+        let (removed, right) = split(rest, &|other| other == range);
+        self.len -= usize::from(removed.is_some());
+        self.root = join(left, right);
+    }
+
+    /// The first range that contains `key` and is not skipped. `is_skipped` must hold for a prefix of the ordered ranges.
+    pub fn first_containing(&self, key: &[u8], is_skipped: impl Fn(&KeyRange) -> bool) -> Option<&KeyRange> {
+        find(&self.root, key, &is_skipped)
+    }
+}
+
+fn find<'a, V>(
+    link: &'a Link<V>,
+    key: &[u8],
+    is_skipped: &impl Fn(&KeyRange) -> bool,
+) -> Option<&'a KeyRange> {
+    let node = link.as_ref().filter(|node| ends_after(&node.reach, key))?;
+    if node.range.start[..] > *key {
+        return find(&node.left, key, is_skipped);
+    }
+    if is_skipped(&node.range) {
+        return find(&node.right, key, is_skipped);
+    }
+    find(&node.left, key, is_skipped)
+        .or_else(|| ends_after(&node.range.end, key).then_some(&node.range))
+        .or_else(|| find(&node.right, key, is_skipped))
+}
+
+fn ends_after(end: &End, key: &[u8]) -> bool {
+    !matches!(end, End::Before(end) if end[..] <= *key)
+}
+
+/// The ranges for which `is_left` holds, and the rest.
+fn split<V>(link: Link<V>, is_left: &impl Fn(&KeyRange) -> bool) -> (Link<V>, Link<V>) {
+    let Some(mut node) = link else { return (None, None) };
+    if is_left(&node.range) {
+        let right;
+        (node.right, right) = split(node.right.take(), is_left);
+        (with_reach(node), right)
+    } else {
+        let left;
+        (left, node.left) = split(node.left.take(), is_left);
+        (left, with_reach(node))
+    }
+}
+
+/// All ranges of `left` come before those of `right`.
+fn join<V>(left: Link<V>, right: Link<V>) -> Link<V> {
+    match (left, right) {
+        (Some(mut left), Some(right)) if left.priority >= right.priority => {
+            left.right = join(left.right.take(), Some(right));
+            with_reach(left)
+        }
+        (left @ Some(_), Some(mut right)) => {
+            right.left = join(left, right.left.take());
+            with_reach(right)
+        }
+        (left, right) => left.or(right),
+    }
+}
+
+fn with_reach<V>(mut node: Box<Node<V>>) -> Link<V> {
+    let mut reach = &node.range.end;
+    for child in [&node.left, &node.right].into_iter().flatten() {
+        if matches!(reach, End::Before(end) if ends_after(&child.reach, end)) {
+            reach = &child.reach;
+        }
+    }
+    node.reach = reach.clone();
+    Some(node)
+}

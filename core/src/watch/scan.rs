@@ -1,0 +1,112 @@
+//! Reads one slice of the past for slow watchers: whole revisions that fit into a turn, or one large revision over
+//! several turns.
+use super::{budget::Budget, events, watcher::Options};
+use crate::{
+    KeyRange, Limits,
+    store::{Change, Keyspace, Record},
+};
+use alloc::vec::Vec;
+
+/// What a slow watcher reads next.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Query {
+    pub from: i64,
+    pub options: Options,
+    pub range: KeyRange,
+}
+
+#[derive(Debug)]
+pub struct Scan {
+    pub query: Query,
+    /// A view of its own, so that a compaction between two turns cannot change the result.
+    keyspace: Keyspace,
+    /// The main and sub-revision at which an interrupted scan continues.
+    resume_at: Option<(i64, i64)>,
+    pub found: Found,
+}
+
+#[derive(Debug, Default)]
+pub struct Found {
+    pub changes: Vec<Change>,
+    revisions: usize,
+    bytes: usize,
+}
+
+impl Scan {
+    pub fn new(query: Query, keyspace: Keyspace) -> Scan {
+        Scan { query, keyspace, resume_at: None, found: Found::default() }
+    }
+
+    /// Visits up to `changes_max` changes. Once the slice is complete, returns the first revision after it.
+    pub fn advance(&mut self, changes_max: usize, limits: &Limits, budget: &mut Budget) -> Option<i64> {
+        let Scan { query, keyspace, resume_at, found } = self;
+        let log = keyspace.log_from(resume_at.unwrap_or((query.from, i64::MIN)));
+        let versions = keyspace.versions_from(&query.range, query.from);
+        let (query, keyspace) = (&*query, &*keyspace);
+        let mut reader = Reader { query, keyspace, resume_at, found, changes_max, limits, budget };
+        if reader.resume_at.is_some() || versions.len() >= log.len() {
+            reader.read(log)
+        } else if query.range.is_single() {
+            reader.read(versions)
+        } else if versions.len() <= changes_max {
+            reader.budget.spend(versions.len());
+            let mut changes: Vec<&Record> =
+                versions.filter(|change| change.mod_revision() >= query.from).collect();
+            changes.sort_unstable_by_key(|change| change.revision());
+            reader.read(changes.into_iter())
+        } else {
+            reader.read(log)
+        }
+    }
+}
+
+/// One step of a [`Scan`].
+struct Reader<'a> {
+    query: &'a Query,
+    keyspace: &'a Keyspace,
+    resume_at: &'a mut Option<(i64, i64)>,
+    found: &'a mut Found,
+    changes_max: usize,
+    limits: &'a Limits,
+    budget: &'a mut Budget,
+}
+
+impl<'a> Reader<'a> {
+    /// `changes` are in the order of their revisions, and include all of the range.
+    fn read(&mut self, changes: impl Iterator<Item = &'a Record>) -> Option<i64> {
+        let Found { changes: found, revisions, bytes } = &mut *self.found;
+        let Query { from, options, range } = self.query;
+        let mut last = self.resume_at.map(|(main, _)| main);
+        for (visited, record) in changes.enumerate() {
+            let (revision, is_spent) = (record.mod_revision(), visited == self.changes_max);
+            let is_full =
+                *revisions == self.limits.watch_slice_revisions || *bytes >= self.limits.watch_slice_bytes;
+            if last.is_some_and(|last| last != revision) && (is_full || is_spent || self.resume_at.is_some())
+            {
+                return Some(revision);
+            }
+            if is_spent && revision == *from {
+                *self.resume_at = Some(record.revision());
+                return None;
+            }
+            if is_spent {
+                // A large revision gets a slice of its own, which watchers share wherever they began.
+                found.truncate(found.partition_point(|change| change.record.mod_revision() < revision));
+                return Some(revision);
+            }
+            last = Some(revision);
+            self.budget.spend_metered(1);
+            if range.contains(record.key())
+                && options.wants(record.is_tombstone())
+                && self.keyspace.is_visible(record)
+            {
+                let prev = options.prev_kv.then(|| self.keyspace.prev(record)).flatten();
+                *revisions +=
+                    usize::from(found.last().is_none_or(|told| told.record.mod_revision() != revision));
+                *bytes += events::encoded_len(record, prev);
+                found.push(Change { record: record.clone(), prev: prev.cloned() });
+            }
+        }
+        Some((self.keyspace.revision() + 1).max(*from))
+    }
+}

@@ -1,0 +1,57 @@
+//! One client's stream and its watchers.
+use super::{
+    interface::StreamId,
+    watcher::{State, Watcher},
+};
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::Bound::{Excluded, Unbounded};
+
+#[derive(Debug, Default)]
+pub struct Stream {
+    pub watchers: BTreeMap<i64, Watcher>,
+    /// The slow watchers.
+    pub lagging: BTreeSet<i64>,
+    /// Start revision and id of the watchers that were created before their start revision.
+    pub future_starts: BTreeSet<(i64, i64)>,
+    /// The number of watchers that a compaction has cancelled.
+    pub compacted: usize,
+    /// The slow watcher served last. The next one comes after it.
+    pub last_served: Option<i64>,
+    pub next_id: i64,
+    /// The stream refused a reply and has not asked for more since.
+    pub full: bool,
+}
+
+impl Stream {
+    pub fn next_lagging(&self) -> Option<i64> {
+        next_round_robin(&self.lagging, self.last_served)
+    }
+
+    /// Enters the stream among those that can be served, or removes it.
+    pub fn schedule(&self, id: StreamId, lagging: &mut BTreeSet<StreamId>) {
+        if self.full || self.lagging.is_empty() {
+            lagging.remove(&id);
+        } else {
+            lagging.insert(id);
+        }
+    }
+
+    /// Whether [`Watcher::is_current`] holds for every watcher.
+    pub fn is_current(&self, revision: i64) -> bool {
+        self.lagging.is_empty()
+            && self.compacted == 0
+            && self.future_starts.last().is_none_or(|(start, _)| *start <= revision)
+    }
+
+    pub fn remove(&mut self, id: i64) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&id)?;
+        self.lagging.remove(&id);
+        self.future_starts.remove(&(watcher.start_revision, id));
+        self.compacted -= usize::from(watcher.state == State::Compacted);
+        Some(watcher)
+    }
+}
+
+pub fn next_round_robin<T: Ord + Copy>(waiting: &BTreeSet<T>, last: Option<T>) -> Option<T> {
+    waiting.range((last.map_or(Unbounded, Excluded), Unbounded)).next().or_else(|| waiting.first()).copied()
+}

@@ -1,0 +1,70 @@
+//! State updates on their way to a watch hub, and after it.
+use crate::Runtime;
+use detcd_core::{Span, StateUpdate};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Bounds the updates in a hub's inbox. The core never waits for a hub, and each update holds a view.
+pub struct Backlog {
+    waiting_max: usize,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    waiting: usize,
+    /// The newest update since the inbox overflowed.
+    newest: Option<Arc<StateUpdate>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The update goes into the inbox.
+    Queued,
+    /// The inbox gets a marker instead, at which the hub skips to the newest update.
+    FirstSkipped,
+    /// The marker is in the inbox already.
+    Skipped,
+}
+
+impl Backlog {
+    pub fn new(waiting_max: usize) -> Backlog {
+        Backlog { waiting_max, inner: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().expect("nothing panics while it holds this lock")
+    }
+
+    pub fn admit(&self, update: &Arc<StateUpdate>) -> Admission {
+        let mut inner = self.lock();
+        if inner.newest.is_none() && inner.waiting < self.waiting_max {
+            inner.waiting += 1;
+            return Admission::Queued;
+        }
+        inner.newest.replace(update.clone()).map_or(Admission::FirstSkipped, |_| Admission::Skipped)
+    }
+
+    /// The hub has taken a queued update.
+    pub fn note_taken(&self) {
+        self.lock().waiting -= 1;
+    }
+
+    /// The hub has reached the marker.
+    pub fn take_newest(&self) -> Option<Arc<StateUpdate>> {
+        self.lock().newest.take()
+    }
+}
+
+/// Frees a large update on a worker thread: its last holder would otherwise release every record in one piece. The other
+/// holders are readers and hubs, which let go soon after the next update; a holder that takes seconds frees it itself.
+pub fn retire<R: Runtime>(rt: &R, update: Arc<StateUpdate>) {
+    let timer = rt.clone();
+    rt.spawn_worker("update-reaper", async move {
+        for doublings in 0..10 {
+            if Arc::strong_count(&update) == 1 {
+                break;
+            }
+            timer.sleep_until(timer.now() + Span::millis(10 << doublings)).await;
+        }
+    });
+}
