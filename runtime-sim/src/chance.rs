@@ -1,5 +1,5 @@
 //! Random numbers, with one generator per concern: a new consumer of one concern does not shift the draws of another.
-use crate::choices;
+use crate::{choices, transcript::StableHasher};
 use serde::{Deserialize, Serialize};
 use std::{fmt, panic::Location};
 
@@ -38,6 +38,11 @@ impl Rng {
     pub fn split(seed: u64, concern: Concern, number: u64) -> Rng {
         let rng = detcd_core::Rng::from_seed(mix(seed ^ mix((concern as u64) << 32 ^ number)));
         Rng { rng, recorded: choices::register(concern as u8, number, seed), branches: 0 }
+    }
+
+    /// One of several generators for the same concern, by a name that no other has.
+    pub fn named(seed: u64, concern: Concern, name: &str) -> Rng {
+        Rng::split(seed, concern, StableHasher::of(name.as_bytes()))
     }
 
     /// Draws from the seed of the last branch from now on, if there is a new one.

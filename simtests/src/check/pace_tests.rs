@@ -1,6 +1,5 @@
 use super::*;
 use crate::plan::{burst::PUT_BYTES, profile::Profile};
-use detcd_core::SeededBugs;
 
 /// A window of 4 messages with two requests each, and a leader that is never the slower one.
 const BOUND: Bound = Bound {
@@ -35,13 +34,13 @@ fn the_bound_follows_window_and_batches() {
 
 #[test]
 fn only_complete_clusters_are_measured() {
-    let plans: Vec<Plan> = (0..300).map(|seed| Profile::Swarm.plan(seed, SeededBugs::NONE)).collect();
+    let plans: Vec<Plan> = (0..300).map(|seed| Profile::Swarm.plan(seed)).collect();
     let measured = plans.iter().filter(|plan| plan.burst.requests > 0);
     let measured = measured.inspect(|plan| {
         assert_eq!(plan.permanent, PermanentFailures::default());
         assert!(plan.burst.requests * plan.burst.value_bytes < plan.settings.max_uncommitted_bytes);
     });
     assert!(measured.count() > 20);
-    let small = (0..50).map(|seed| Profile::Space.plan(seed, SeededBugs::NONE));
+    let small = (0..50).map(|seed| Profile::Space.plan(seed));
     assert!(small.map(|plan| plan.burst).all(|burst| burst == Burst::default()));
 }

@@ -33,7 +33,7 @@ pub struct Corpus {
 const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim corpus run                       every run of the corpus; all must be clean
-  cargo etcdsim corpus add 9c1f-all-m9 --to lost-vote --description 'A vote was sent before it was on disk.'
+  cargo etcdsim corpus add 9c1f-all-m10 --to lost-vote --description 'A vote was sent before it was on disk.'
   cargo etcdsim corpus prune                     drop tokens of other versions
 
 A corpus is a folder of text files. Lines that begin with # describe the bug, every other line is a run: a token, a seed,
@@ -131,8 +131,8 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     let mut summary = Summary::default();
     let mut add =
         |location: String, token: Token, flags: RunFlags, run: Option<Box<SavedRun>>| -> Result<(), String> {
-            let options = flags.options(token.profile, token.engine)?;
-            summary.runs.insert(flags.label(token.profile, token.engine));
+            let options = flags.options_of(token)?;
+            summary.runs.insert(flags.label(options));
             let branched = || SavedRun::branched(token, options);
             runs.push((location, Task { seed: token.seed, options, run: run.or_else(branched) }, flags));
             Ok(())

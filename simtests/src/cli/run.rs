@@ -132,7 +132,7 @@ impl Run {
             shrink: self.shrink,
         };
 
-        reporter.summary.runs.insert(flags.label(self.profile, self.sim));
+        reporter.summary.runs.insert(flags.label(options));
 
         let task = |number: u64| {
             let index = number.checked_mul(shard.of)?.checked_add(shard.index)?;

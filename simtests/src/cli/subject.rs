@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct Subject {
-    /// A token (9c1f-all-m9), a file that `run --out` or `shrink` saved, or a seed (decimal, 0x hexadecimal, a
+    /// A token (9c1f-all-m10), a file that `run --out` or `shrink` saved, or a seed (decimal, 0x hexadecimal, a
     /// commit's hash)
     #[arg(value_name = "TOKEN|FILE|SEED")]
     pub what: String,
@@ -58,8 +58,8 @@ pub struct Selected {
     pub saved: Option<Failure>,
 }
 
-/// Parses a token, the path of a saved failure, or a seed. Without a saved run, the token must be of the current
-/// version.
+/// Parses a token, the path of a saved failure, or a seed. Without a saved run, the token must be of a version
+/// that can be drawn.
 pub fn select(text: &str, profile: Profile, engine: Engine, flags: RunFlags) -> Result<Selected, Error> {
     let path = Path::new(text);
     let (token, flags, saved): (Token, _, _) = if path.is_file() {
@@ -82,7 +82,7 @@ pub fn select(text: &str, profile: Profile, engine: Engine, flags: RunFlags) -> 
 /// Like `select`, and loads or draws the plan.
 pub fn case(text: &str, profile: Profile, engine: Engine, flags: RunFlags) -> Result<Case, Error> {
     let Selected { token, flags, saved } = select(text, profile, engine, flags)?;
-    let options = flags.options(token.profile, token.engine)?;
+    let options = flags.options_of(token)?;
     let (plan, choices) = match saved.as_ref().and_then(|saved| saved.run.as_deref()) {
         Some(run) => (run.plan.clone(), Choices::Replay(run.choices.clone())),
         None => (run::plan(token.seed, options).branched(token.branches), Choices::Draw),

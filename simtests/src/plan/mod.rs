@@ -20,6 +20,8 @@ pub mod settings;
 pub mod token;
 pub mod watch;
 
+pub use draw::plan;
+
 use self::{
     archive::Archive,
     branch::Branches,

@@ -1,5 +1,5 @@
 //! Profiles: which kind of runs seeds are drawn into. A seed means something only together with its profile.
-use std::{fmt, str::FromStr};
+use std::{fmt, ops::RangeInclusive, str::FromStr};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
@@ -49,22 +49,17 @@ impl Profile {
         Profile::Learners,
     ];
 
-    /// The version of the meaning of seeds, which tokens name. The default profile has its own, so that it can gain
-    /// faults while released tokens stay valid. Raise it whenever its plans are drawn in another way.
+    /// The versions whose plans can be drawn. Tokens name one of them.
+    pub const fn versions(self) -> RangeInclusive<u32> {
+        match self {
+            Profile::All | Profile::Archive | Profile::Learners => 9..=10,
+            _ => 7..=7,
+        }
+    }
+
+    /// The newest version, which new runs use.
     pub const fn version(self) -> u32 {
-        const OF_ALL: u32 = 9;
-        const RELEASED: u32 = 7;
-        if self.has_all_faults() { OF_ALL } else { RELEASED }
-    }
-
-    /// Whether plans get the faults, clients and checks that only the default profile and its variants have.
-    pub const fn has_all_faults(self) -> bool {
-        matches!(self, Profile::All | Profile::Archive | Profile::Learners)
-    }
-
-    /// Whether seeds keep the plans that they had in the first release.
-    pub const fn keeps_meaning(self) -> bool {
-        !self.has_all_faults() && !matches!(self, Profile::Space | Profile::Restore | Profile::Values)
+        *self.versions().end()
     }
 
     pub const fn name(self) -> &'static str {

@@ -1,7 +1,7 @@
 //! Tokens: a run in one word.
 //!
-//! `9c1f-all-m9` is seed 0x9c1f, profile all, engine `m` (member), version 9 of the meaning of seeds. A token of
-//! another version is rejected, since the seed would give another run.
+//! `9c1f-all-m10` is seed 0x9c1f, profile all, engine `m` (member), version 10 of the steps that draw plans. A token keeps
+//! its plan in later versions of the program.
 use crate::plan::{branch::Branches, profile::Profile};
 use clap::ValueEnum;
 use detcd_runtime_sim::HAS_MADSIM;
@@ -70,7 +70,7 @@ impl Token {
     /// Why this token is no longer valid, if so.
     pub fn outdated(&self) -> Option<String> {
         let current = self.profile.version();
-        (self.version != current).then(|| {
+        (!self.profile.versions().contains(&self.version)).then(|| {
             let (letter, name) = (self.engine.letter(), self.engine.name());
             format!(
                 "{self} is of version {letter}{}, and this etcdsim has version {letter}{current} of the {name} simulation: the \
@@ -93,7 +93,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Token, String> {
         let shape =
-            || format!("{text} is no token: one looks like 9c1f-all-m9 (seed, profile, engine and version)");
+            || format!("{text} is no token: one looks like 9c1f-all-m10 (seed, profile, engine and version)");
         let (text, branches) = match text.split_once('@') {
             Some((text, branches)) => (text, branches.parse()?),
             None => (text, Branches::NONE),

@@ -65,9 +65,14 @@ impl RunFlags {
         })
     }
 
+    /// The options that repeat the run of a token. Errors: as for [`RunFlags::options`].
+    pub fn options_of(&self, token: Token) -> Result<Options, String> {
+        Ok(Options { version: Some(token.version), ..self.options(token.profile, token.engine)? })
+    }
+
     /// Names the kind of runs in a summary: a token without its seed, and the flags.
-    pub fn label(&self, profile: Profile, engine: Engine) -> String {
-        let token = Token::now(0, profile, engine).to_string();
+    pub fn label(&self, options: Options) -> String {
+        let token = options.token(0).to_string();
         let mut label = token.trim_start_matches("0-").to_string();
         if let Some(bug) = &self.bug {
             label.push_str(&format!(" with {bug}"));

@@ -47,7 +47,8 @@ pub fn run(seed: u64, options: Options) -> Outcome {
 
 /// The plan of a seed under these options.
 pub fn plan(seed: u64, options: Options) -> Plan {
-    let plan = options.profile.plan(seed, options.bugs);
+    let mut plan = crate::plan::plan(seed, options.profile, options.token(seed).version);
+    plan.settings.bugs = options.bugs;
     if options.aims { plan } else { plan.without_aim() }
 }
 

@@ -1,5 +1,8 @@
 //! The options of a run: all that decides it besides the seed.
-use crate::plan::{profile::Profile, token::Engine};
+use crate::plan::{
+    profile::Profile,
+    token::{Engine, Token},
+};
 use detcd_core::SeededBugs;
 
 /// How a seed is run.
@@ -7,6 +10,8 @@ use detcd_core::SeededBugs;
 pub struct Options {
     pub engine: Engine,
     pub profile: Profile,
+    /// The version of the profile; None for the newest.
+    pub version: Option<u32>,
     pub bugs: SeededBugs,
     /// Keep the transcript's text.
     pub trace: bool,
@@ -33,11 +38,20 @@ pub enum SpecChecks {
     Only,
 }
 
+impl Options {
+    /// The token of a seed under these options.
+    pub fn token(self, seed: u64) -> Token {
+        let newest = Token::now(seed, self.profile, self.engine);
+        Token { version: self.version.unwrap_or(newest.version), ..newest }
+    }
+}
+
 impl Default for Options {
     fn default() -> Options {
         Options {
             engine: Engine::default(),
             profile: Profile::All,
+            version: None,
             bugs: SeededBugs::NONE,
             trace: false,
             record: false,

@@ -45,8 +45,7 @@ pub struct Outcome {
 impl Outcome {
     /// The token that repeats this run.
     pub fn token(&self, options: Options) -> Token {
-        let Options { profile, engine, .. } = options;
-        Token { branches: self.branches, ..Token::now(self.seed, profile, engine) }
+        Token { branches: self.branches, ..options.token(self.seed) }
     }
 
     /// Whether a run is clean only because some checker saw next to nothing of what the plan meant it to check.

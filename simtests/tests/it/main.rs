@@ -17,3 +17,4 @@ mod report;
 mod restore;
 mod spec;
 mod support;
+mod tokens;

@@ -8,6 +8,7 @@ use detcd_simtests::{
 const OPTIONS: Options = Options {
     engine: Engine::Replica,
     profile: Profile::Restore,
+    version: None,
     bugs: SeededBugs::NONE,
     trace: false,
     record: false,

@@ -18,7 +18,13 @@ pub fn add_to_some(plan: &mut Plan) {
     }
 }
 
-pub fn add(plan: &mut Plan) {
+pub fn add_if_missing(plan: &mut Plan) {
+    if plan.archive.is_none() {
+        add(plan);
+    }
+}
+
+fn add(plan: &mut Plan) {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 401);
     let (storm_ms, usual) = (plan.storm_ns / 1_000_000, ArchiveSettings::default());
     // Other plans have wall clocks that differ by up to an hour. Retention would then remove the whole run.

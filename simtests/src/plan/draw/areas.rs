@@ -77,17 +77,3 @@ pub fn adapt(plan: &mut Plan, profile: Profile) {
         }
     }
 }
-
-/// Adds the faults, clients and checks that only the default profile has. Each draws from a generator of its own.
-pub fn complete(plan: &mut Plan) {
-    super::in_flight::add_to_some(plan);
-    super::size::make_room_for_users(plan);
-    super::size::thin_load(plan);
-    super::unsafe_changes::add(plan);
-    super::intruder::add(plan);
-    super::flips::add(plan);
-    super::leaks::add(plan);
-    super::archive::add_to_some(plan);
-    super::learners::let_some_read(plan);
-    super::memory::add_to_some(plan);
-}

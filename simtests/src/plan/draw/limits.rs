@@ -1,27 +1,106 @@
 //! Draws the members' internal limits: small ones reach the ends of batches that large ones never fill.
 use crate::plan::Plan;
 use detcd_core::{Limits, Span};
-use detcd_runtime_sim::Rng;
+use detcd_runtime_sim::{Concern, Rng};
 
-/// Limits that would change the plans of existing seeds. Only profiles without `Profile::keeps_meaning` draw them.
-const YOUNGER: [&str; 4] = ["compaction_slice", "compactions_joined", "upkeep", "checkpoint_small_bytes"];
+/// The name of a limit, and the least and greatest value that is drawn for it. The values are copies, so that a change of
+/// [`Limits`] changes no plan.
+type Drawn = (&'static str, usize, usize);
 
-/// Draws small limits: none in some seeds, nearly all in others.
-pub fn draw(plan: &mut Plan, keeps_meaning: bool, rng: &mut Rng) {
-    let permille = *rng.pick(&[0, 100, 400, 900]);
-    let mut limits = Limits::default();
-    for limit in Limits::ALL.iter().filter(|limit| !keeps_meaning || !YOUNGER.contains(&limit.name)) {
-        let times = *rng.pick(&[1, 1, 2, 5, 20]);
-        if rng.permille(permille) {
-            *(limit.of)(&mut limits) = (limit.least * times).min(limit.default);
-        }
+/// These share one generator, so plans depend on their order.
+const OF_VERSION_7: &[Drawn] = &[
+    ("inbox", 4, 80),
+    ("inputs_per_turn", 1, 20),
+    ("requests_waiting", 4, 80),
+    ("apply_gap", 1, 20),
+    ("member_changes_waiting", 1, 20),
+    ("lease_revocations", 1, 20),
+    ("lease_checkpoints", 1, 20),
+    ("leases_spread", 1, 20),
+    ("compaction_hashes", 1, 10),
+    ("compaction_slice", 1, 20),
+    ("compactions_joined", 1, 20),
+    ("upkeep", 2, 3),
+    ("checkpoint_small_bytes", 1, 20),
+    ("watch_hubs", 1, 2),
+    ("watch_inbox", 4, 80),
+    ("watch_inputs_per_turn", 1, 20),
+    ("watch_slices", 1, 20),
+    ("watch_slice_revisions", 1, 20),
+    ("watch_slice_bytes", 1, 20),
+    ("watch_unread_bytes", 1, 20),
+    ("watch_unread_answers", 1, 16),
+    ("range_first_pairs", 1, 10),
+    ("range_slice_pairs", 1, 20),
+    ("range_slice_bytes", 1, 20),
+    ("hash_step", 1, 16),
+    ("layout_step", 1, 20),
+    ("steps", 1, 20),
+    ("checkpoint_piece_bytes", 4096, 81920),
+    ("checkpoint_pieces_synced", 1, 2),
+    ("checkpoint_read_bytes", 4096, 81920),
+    ("snapshots_sent", 1, 2),
+    ("snapshot_piece_bytes", 1024, 20480),
+    ("snapshot_pieces_ahead", 1, 2),
+    ("snapshot_synced_bytes", 1, 20),
+];
+
+/// The limits of [`OF_VERSION_7`] that [`draw_basic`] leaves at their defaults.
+const PACING: &[&str] = &["compaction_slice", "compactions_joined", "upkeep", "checkpoint_small_bytes"];
+
+pub const OF_VERSION_10: &[Drawn] = &[
+    ("apply_slice_records", 2, 40),
+    ("read_inline_records", 2, 40),
+    ("read_inline_bytes", 1, 20),
+    ("pool_jobs", 1, 16),
+    ("pool_jobs_waiting", 64, 1280),
+    ("watch_fan_out_changes", 2, 40),
+    ("lease_renewals_in_flight", 8, 160),
+    ("lease_renewals_forwarded", 8, 160),
+];
+
+pub fn draw_basic(plan: &mut Plan) {
+    draw_in_order(plan, PACING, &[0, 1, 3]);
+}
+
+pub fn draw_with_pacing(plan: &mut Plan) {
+    draw_in_order(plan, &[], &[0, 1, 3, 50]);
+}
+
+fn draw_in_order(plan: &mut Plan, skipped: &[&str], compaction_pauses_ms: &[u64]) {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 30);
+    let permille = small_permille(rng);
+    plan.settings.limits = Limits::default();
+    for &drawn in OF_VERSION_7.iter().filter(|(name, ..)| !skipped.contains(name)) {
+        draw(&mut plan.settings.limits, drawn, permille, rng);
     }
-    plan.settings.limits = limits;
     if rng.permille(permille) {
         plan.settings.compaction_batch = *rng.pick(&[1, 3, 20]);
         // Without a pause, a compaction takes no simulated time, and nothing can happen in between.
-        let pauses: &[u64] = if keeps_meaning { &[0, 1, 3] } else { &[0, 1, 3, 50] };
-        plan.settings.compaction_pause = Span::millis(*rng.pick(pauses));
+        plan.settings.compaction_pause = Span::millis(*rng.pick(compaction_pauses_ms));
+    }
+}
+
+/// Draws each limit from a generator of its own, so that none depends on which others exist.
+pub fn draw_by_name(plan: &mut Plan, limits: &[Drawn]) {
+    let permille = small_permille(&mut Rng::named(plan.seed, Concern::Plan, "small limits"));
+    for &drawn in limits {
+        draw(&mut plan.settings.limits, drawn, permille, &mut Rng::named(plan.seed, Concern::Plan, drawn.0));
+    }
+}
+
+/// Thousandths of the limits that are small: none in some seeds, nearly all in others.
+fn small_permille(rng: &mut Rng) -> u64 {
+    *rng.pick(&[0, 100, 400, 900])
+}
+
+/// A limit that no longer exists still draws, and has no effect.
+fn draw(limits: &mut Limits, (name, least, greatest): Drawn, permille: u64, rng: &mut Rng) {
+    let times = *rng.pick(&[1, 1, 2, 5, 20]);
+    if rng.permille(permille)
+        && let Some(limit) = Limits::ALL.iter().find(|limit| limit.name == name)
+    {
+        *(limit.of)(limits) = (least * times).min(greatest);
     }
 }
 
@@ -29,22 +108,18 @@ pub fn draw(plan: &mut Plan, keeps_meaning: bool, rng: &mut Rng) {
 mod tests {
     use super::*;
     use crate::plan::profile::Profile;
-    use detcd_core::SeededBugs;
 
     #[test]
     fn every_limit_is_small_in_some_plans_and_usual_in_others_and_survives_saving() {
-        let plans = |profile: Profile| -> Vec<Plan> {
-            (0..300).map(|seed| profile.plan(seed, SeededBugs::NONE)).collect()
-        };
-        let (swarm, space) = (plans(Profile::Swarm), plans(Profile::Space));
+        let plans: Vec<Plan> = (0..300).map(|seed| Profile::All.plan(seed)).collect();
+        // A new limit fails here until a new version draws it.
         for limit in Limits::ALL {
-            let plans = if YOUNGER.contains(&limit.name) { &space } else { &swarm };
             let is_small =
                 |plan: &&Plan| plan.settings.limits.changed().any(|(small, _)| small.name == limit.name);
             let small = plans.iter().filter(is_small).count();
             assert!((15..270).contains(&small), "{} is small in {small} of 300 plans", limit.name);
         }
-        for plan in swarm.into_iter().chain(space) {
+        for plan in plans {
             assert_eq!(plan.check(), Ok(()));
             let text = serde_json::to_string(&plan).expect("a plan is plain data");
             assert_eq!(serde_json::from_str::<Plan>(&text).expect("it was written here"), plan);
@@ -53,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_plan_with_a_limit_that_is_too_small_is_rejected() {
-        let mut plan = Profile::Swarm.plan(1, SeededBugs::NONE);
+        let mut plan = Profile::Swarm.plan(1);
         plan.settings.limits.inputs_per_turn = 0;
         assert!(plan.check().is_err_and(|why| why.contains("inputs_per_turn")));
     }

@@ -1,4 +1,7 @@
-//! Draws the plan of a seed. A change here changes the meaning of seeds: raise `Profile::version`.
+//! Draws the plan of a seed, by the steps of its version.
+//!
+//! A released step never changes, since tokens depend on it. To draw something new, append a step with a new version and
+//! a generator of its own ([`Rng::named`]), and raise `Profile::versions`. `tests/it/tokens.rs` pins every version.
 mod archive;
 mod areas;
 mod branch;
@@ -21,8 +24,8 @@ mod triggered;
 mod two_steps;
 mod unsafe_changes;
 
+use self::Profiles::{Every, Except, Only};
 use super::{Plan, profile::Profile};
-use detcd_core::SeededBugs;
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Thousandths of the seeds whose members are compared with the reference model.
@@ -46,39 +49,108 @@ impl Scale {
     }
 }
 
-impl Profile {
-    /// The plan of a seed.
-    pub fn plan(self, seed: u64, bugs: SeededBugs) -> Plan {
-        if self == Profile::Archive {
-            let mut plan = Profile::All.plan(seed, bugs);
-            if plan.archive.is_none() {
-                archive::add(&mut plan);
+/// One step of drawing a plan.
+struct Step {
+    /// The version that introduced it. Tokens of earlier versions skip it.
+    since: u32,
+    profiles: Profiles,
+    draw: fn(&mut Plan, Profile),
+}
+
+enum Profiles {
+    Every,
+    Only(&'static [Profile]),
+    Except(&'static [Profile]),
+}
+
+const fn step(since: u32, profiles: Profiles, draw: fn(&mut Plan, Profile)) -> Step {
+    Step { since, profiles, draw }
+}
+
+impl Step {
+    fn applies(&self, profile: Profile, version: u32) -> bool {
+        self.since <= version
+            && match self.profiles {
+                Every => true,
+                Only(profiles) => profiles.contains(&profile),
+                Except(profiles) => !profiles.contains(&profile),
             }
-            return plan;
-        }
-        let mut plan = swarm::draw(seed, self, bugs);
-        profiles::adapt(&mut plan, self, &mut Rng::split(seed, Concern::Plan, 1));
-        let keeps_meaning = self.keeps_meaning();
-        limits::draw(&mut plan, keeps_meaning, &mut Rng::split(seed, Concern::Plan, 30));
-        let rng = &mut Rng::split(seed, Concern::Plan, 19);
-        plan.mix.draw_api(rng);
-        for watcher in &mut plan.watchers {
-            watcher.vary(rng, plan.keys);
-        }
-        // Only the default profile gives the model to plans with users, in `intruder`: the others keep their plans.
-        plan.has_model = plan.users == 0 && Rng::split(seed, Concern::Plan, 41).permille(MODEL_PERMILLE);
-        if self != Profile::Quick {
-            two_steps::add(&mut plan);
-        }
-        plan.burst = burst::draw(&mut plan);
-        if !keeps_meaning {
-            plan.settings.advance_first_election = Rng::split(seed, Concern::Plan, 191).coin();
-        }
-        plan.checks_raft_spec = Rng::split(seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
-        if self.has_all_faults() {
-            areas::complete(&mut plan);
-        }
-        plan
+    }
+}
+
+/// The profiles that keep the defaults for the pace of compactions and checkpoints, and for the first election.
+const BASIC: &[Profile] = &[
+    Profile::Swarm,
+    Profile::Quick,
+    Profile::Disk,
+    Profile::Watch,
+    Profile::Lease,
+    Profile::Auth,
+    Profile::Members,
+];
+
+const STEPS: &[Step] = &[
+    step(9, Every, |plan, _| size::shorten(plan)),
+    step(7, Every, |plan, _| swarm::complete(plan)),
+    step(7, Every, |plan, profile| {
+        profiles::adapt(plan, profile, &mut Rng::split(plan.seed, Concern::Plan, 1))
+    }),
+    step(7, Only(BASIC), |plan, _| limits::draw_basic(plan)),
+    step(7, Except(BASIC), |plan, _| limits::draw_with_pacing(plan)),
+    step(7, Every, |plan, _| vary_requests(plan)),
+    step(7, Every, |plan, _| add_model(plan)),
+    step(7, Except(&[Profile::Quick]), |plan, _| two_steps::add(plan)),
+    step(7, Every, |plan, _| plan.burst = burst::draw(plan)),
+    step(7, Except(BASIC), |plan, _| advance_first_election(plan)),
+    step(7, Every, |plan, _| add_raft_spec(plan)),
+    step(9, Every, |plan, _| in_flight::add_to_some(plan)),
+    step(9, Every, |plan, _| size::make_room_for_users(plan)),
+    step(9, Every, |plan, _| size::thin_load(plan)),
+    step(9, Every, |plan, _| unsafe_changes::add(plan)),
+    step(9, Every, |plan, _| intruder::add(plan)),
+    step(9, Every, |plan, _| flips::add(plan)),
+    step(9, Every, |plan, _| leaks::add(plan)),
+    step(9, Every, |plan, _| archive::add_to_some(plan)),
+    step(9, Every, |plan, _| learners::let_some_read(plan)),
+    step(9, Every, |plan, _| memory::add_to_some(plan)),
+    step(9, Only(&[Profile::Archive]), |plan, _| archive::add_if_missing(plan)),
+    step(10, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_10)),
+];
+
+/// The plan of a seed in this version of a profile.
+pub fn plan(seed: u64, profile: Profile, version: u32) -> Plan {
+    let mut plan = swarm::draw(seed, profile);
+    for step in STEPS.iter().filter(|step| step.applies(profile, version)) {
+        (step.draw)(&mut plan, profile);
+    }
+    plan
+}
+
+fn vary_requests(plan: &mut Plan) {
+    let rng = &mut Rng::split(plan.seed, Concern::Plan, 19);
+    plan.mix.draw_api(rng);
+    for watcher in &mut plan.watchers {
+        watcher.vary(rng, plan.keys);
+    }
+}
+
+/// Plans with users get the model in `intruder`.
+fn add_model(plan: &mut Plan) {
+    plan.has_model = plan.users == 0 && Rng::split(plan.seed, Concern::Plan, 41).permille(MODEL_PERMILLE);
+}
+
+fn advance_first_election(plan: &mut Plan) {
+    plan.settings.advance_first_election = Rng::split(plan.seed, Concern::Plan, 191).coin();
+}
+
+fn add_raft_spec(plan: &mut Plan) {
+    plan.checks_raft_spec = Rng::split(plan.seed, Concern::Plan, 190).permille(RAFT_SPEC_PERMILLE);
+}
+
+impl Profile {
+    /// The plan of a seed in the newest version.
+    pub fn plan(self, seed: u64) -> Plan {
+        plan(seed, self, self.version())
     }
 }
 

@@ -163,35 +163,34 @@ fn is_of_disks(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detcd_core::SeededBugs;
 
     #[test]
     fn each_profile_draws_plans_of_its_area() {
         for seed in 0..200 {
-            let swarm = Profile::Swarm.plan(seed, SeededBugs::NONE);
-            let quick = Profile::Quick.plan(seed, SeededBugs::NONE);
+            let swarm = Profile::Swarm.plan(seed);
+            let quick = Profile::Quick.plan(seed);
             assert!(quick.settings.members <= 3 && quick.storm_ns < swarm.storm_ns);
-            let disk = Profile::Disk.plan(seed, SeededBugs::NONE);
+            let disk = Profile::Disk.plan(seed);
             assert!(!disk.faults.is_empty(), "seed {seed}: nothing falls on the disks");
             assert!(disk.faults.iter().all(|fault| is_of_disks(fault.kind.name())));
-            assert!(Profile::Watch.plan(seed, SeededBugs::NONE).watchers.len() >= 4);
-            assert!(Profile::Lease.plan(seed, SeededBugs::NONE).mix.lease >= 40);
-            assert!(Profile::Auth.plan(seed, SeededBugs::NONE).users >= 2);
-            let members = Profile::Members.plan(seed, SeededBugs::NONE);
+            assert!(Profile::Watch.plan(seed).watchers.len() >= 4);
+            assert!(Profile::Lease.plan(seed).mix.lease >= 40);
+            assert!(Profile::Auth.plan(seed).users >= 2);
+            let members = Profile::Members.plan(seed);
             assert!(members.settings.spares > 0 && members.membership_changes.len() >= 2);
             assert_eq!(members.check(), Ok(()));
-            let space = Profile::Space.plan(seed, SeededBugs::NONE).settings;
+            let space = Profile::Space.plan(seed).settings;
             assert!(space.quota_bytes > 0 && space.auto_compaction != AutoCompaction::None);
             assert_eq!(
                 (swarm.settings.quota_bytes, swarm.settings.auto_compaction),
                 (0, AutoCompaction::None)
             );
-            let restore = Profile::Restore.plan(seed, SeededBugs::NONE);
+            let restore = Profile::Restore.plan(seed);
             assert_eq!(restore.settings.spares > 0, !restore.membership_changes.is_empty());
             assert_eq!(restore.check(), Ok(()));
             assert!(swarm.membership_changes.is_empty() && swarm.origin == Origin::New);
             assert_eq!(swarm.users, 0);
-            let values = Profile::Values.plan(seed, SeededBugs::NONE);
+            let values = Profile::Values.plan(seed);
             assert!(values.large_permille >= 500 && values.settings.snapshot_count <= 25);
         }
     }

@@ -1,5 +1,5 @@
 //! The plan that every profile starts from: each seed draws its own size, settings, workload and subset of faults.
-use super::{Scale, faults, permanent, size, triggered};
+use super::{Scale, faults, permanent, triggered};
 use crate::plan::{
     Plan, UNBOUNDED_BYTES,
     auto_compaction::AutoCompaction,
@@ -20,13 +20,14 @@ use detcd_runtime_sim::{Concern, Latency, Rng, clock::Clock, disk::Knobs, links:
 /// More entries than any run has.
 const UNBOUNDED_ENTRIES: u64 = 1 << 32;
 
-pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
+/// The size, settings and workload. [`complete`] adds what depends on the length of the storm.
+pub fn draw(seed: u64, profile: Profile) -> Plan {
     let rng = &mut Rng::new(seed, Concern::Plan);
-    let settings = settings(rng, profile, bugs);
-    let (members, election_ms) = (settings.members, settings.election.as_millis());
+    let settings = settings(rng, profile);
+    let election_ms = settings.election.as_millis();
     let storm_ns = storm_ms(rng, profile, election_ms) * 1_000_000;
     // Seeds depend on the order of the fields that draw from `rng`.
-    let mut plan = Plan {
+    Plan {
         seed,
         settings,
         storm_ns,
@@ -58,21 +59,21 @@ pub fn draw(seed: u64, profile: Profile, bugs: SeededBugs) -> Plan {
         checks_leaks: false,
         crowd: None,
         archive: None,
-    };
-    if profile.has_all_faults() {
-        size::shorten(&mut plan);
     }
-    let rng = &mut Rng::new(seed, Concern::Clocks);
-    let drift_max = *rng.pick(&[0, 100, 50_000]);
-    plan.clocks = clocks(rng, members, drift_max);
-    add_lease_settings(&mut plan);
-    add_faults(&mut plan);
-    add_checkpoints(&mut plan);
-    add_monitoring(&mut plan);
-    plan
 }
 
-fn settings(rng: &mut Rng, profile: Profile, bugs: SeededBugs) -> Settings {
+/// Adds clocks, faults, and the settings of leases, checkpoints and monitoring.
+pub fn complete(plan: &mut Plan) {
+    let rng = &mut Rng::new(plan.seed, Concern::Clocks);
+    let drift_max = *rng.pick(&[0, 100, 50_000]);
+    plan.clocks = clocks(rng, plan.settings.members, drift_max);
+    add_lease_settings(plan);
+    add_faults(plan);
+    add_checkpoints(plan);
+    add_monitoring(plan);
+}
+
+fn settings(rng: &mut Rng, profile: Profile) -> Settings {
     // A short election timeout makes a run quick: most durations are multiples of it.
     let (members_max, election_ms_max) = if profile == Profile::Quick { (3, 100) } else { (5, u64::MAX) };
     let members = [1, 3, 5][rng.weighted(&[15, 60, 25])].min(members_max);
@@ -109,7 +110,7 @@ fn settings(rng: &mut Rng, profile: Profile, bugs: SeededBugs) -> Settings {
         compaction_batch: COMPACTION_BATCH,
         compaction_pause: Span::ZERO,
         limits: Limits::default(),
-        bugs,
+        bugs: SeededBugs::NONE,
     }
 }
 

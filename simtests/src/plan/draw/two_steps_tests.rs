@@ -90,7 +90,7 @@ fn a_renewal_counts_if_the_time_of_its_lease_is_being_noted() {
 fn some_plans_have_each_kind() {
     let (mut first, mut plans) = (BTreeSet::new(), 0);
     for seed in 0..300 {
-        let plan = Profile::Swarm.plan(seed, SeededBugs::NONE);
+        let plan = Profile::Swarm.plan(seed);
         let faults = plan.triggered_faults.iter().filter(|triggered| triggered.then.is_some());
         let moments: Vec<String> = faults.map(|triggered| format!("{:?}", triggered.moment)).collect();
         plans += usize::from(!moments.is_empty());

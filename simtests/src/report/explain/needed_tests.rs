@@ -9,6 +9,7 @@ use std::time::Duration;
 const CANARY: Options = Options {
     engine: Engine::Replica,
     profile: crate::plan::profile::Profile::Swarm,
+    version: None,
     bugs: detcd_core::SeededBugs::NONE,
     trace: false,
     record: false,
