@@ -105,10 +105,8 @@ pub struct Config {
     /// Time between two slices of a compaction or relocation while clients write, beside the work that writes earn.
     pub upkeep_pause: Span,
     /// From this size of the keyspace on, in bytes, small values leave the heap as large ones do: those of past revisions,
-    /// and current ones once they alone have this size. `None` in recordings of versions that kept them all.
+    /// and current ones once they alone have this size. `None`: they all stay.
     pub cold_from_bytes: Option<u64>,
-    /// A large checkpoint waits for the end of a burst of writes. False in recordings of versions in which it did not.
-    pub checkpoints_await_bursts: bool,
     /// `None` without a memory limit.
     pub memory: Option<MemoryBudget>,
     /// As a learner, serve reads and watches, and notice a silent leader.
@@ -164,7 +162,6 @@ impl Config {
             relocation_batch: 128,
             upkeep_pause: Span::millis(1),
             cold_from_bytes: Some(COLD_FROM_BYTES),
-            checkpoints_await_bursts: true,
             memory: None,
             learner_reads: false,
             slow_apply: Span::millis(100),

@@ -2,7 +2,7 @@
 //! order, and tells the core the results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
-    store::Keyspace, view::StateUpdate, wal::SegmentName,
+    deferred::Deferred, store::Keyspace, view::StateUpdate, wal::SegmentName,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -58,6 +58,8 @@ pub enum Reply {
     Put(pb::PutResponse),
     DeleteRange(pb::DeleteRangeResponse),
     Txn(pb::TxnResponse),
+    /// One of the three above, with reads that the driver has yet to evaluate.
+    Deferred(Box<Deferred>),
     Compaction(pb::CompactionResponse),
     LeaseGrant(pb::LeaseGrantResponse),
     LeaseRevoke(pb::LeaseRevokeResponse),
@@ -83,8 +85,8 @@ pub enum Reply {
     RoleDelete(pb::AuthRoleDeleteResponse),
     RoleGrantPermission(pb::AuthRoleGrantPermissionResponse),
     RoleRevokePermission(pb::AuthRoleRevokePermissionResponse),
-    /// All leases, the one that expires first in front.
-    Leases(Vec<i64>),
+    /// All leases with their deadlines.
+    Leases(crate::lease::Ends),
     /// The latest state is now new enough to answer from.
     ReadPoint,
     Done,

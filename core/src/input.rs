@@ -47,6 +47,21 @@ pub enum Input {
     /// The answer to `Effect::StageCheckpoint`: the draft is a durable checkpoint now, with these contents. `None`:
     /// it was unusable and is removed.
     CheckpointStaged { draft: u64, restored: Option<Box<Restored>> },
+    /// The background work of this turn, as the [`Pacer`](crate::Pacer) has decided it.
+    Pace(Pace),
+}
+
+/// Background work for one turn. A turn without this input does none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pace {
+    /// Records that compactions visit.
+    pub compaction_visits: usize,
+    /// Records that are visited to move values to a file.
+    pub relocation_visits: usize,
+    /// Begin a checkpoint, if that is possible.
+    pub checkpoint: bool,
+    /// Begin a spill file, if that is possible.
+    pub spill: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 //!
 //! The heads of `raft` and `replica` say where to find what: granting a vote, applying an entry, expiring a lease.
 //!
-//! Modules import downwards only: `replica → {raft, state, wal}` · `state → command → {store, lease}`, `state → auth` ·
+//! Modules import downwards only: `pacer → replica → {raft, state, wal}` · `state → command → {store, lease}`, `state → auth` ·
 //! `command → query → {view, store}` · `checkpoint → {raft, state, wal, view}` · `watch → view` · `store → tree`. `raft`
 //! does not look inside entries; `store` does not know Raft; `watch` and `query` do not know the replica. `saved` is a
 //! trait of everything that is state.
@@ -22,6 +22,7 @@ pub mod command;
 pub mod config;
 pub mod corruption;
 pub mod crc32c;
+pub mod deferred;
 pub mod effect;
 pub mod error;
 mod header;
@@ -36,6 +37,7 @@ pub mod memory;
 pub mod meter;
 pub mod note;
 mod old_names;
+pub mod pacer;
 pub mod query;
 pub mod quota;
 pub mod raft;
@@ -57,12 +59,13 @@ pub use config::{Config, Member, Retention};
 pub use effect::{Effect, Effects, Outcome, Reply};
 pub use error::{ClientError, Code};
 pub use id::{ClusterId, MemberId, Ticket};
-pub use input::{Input, MemberChange, Order, Shipment};
+pub use input::{Input, MemberChange, Order, Pace, Shipment};
 pub use key::KeyRange;
 pub use limits::Limits;
 pub use line::Line;
 pub use memory::MemoryBudget;
 pub use note::Note;
+pub use pacer::Pacer;
 pub use replica::Replica;
 pub use rng::Rng;
 pub use seeded_bug::{SeededBug, SeededBugs};

@@ -1,6 +1,6 @@
 //! Starts the effects of a turn without waiting for them. Results come back as inputs.
 use crate::{
-    Fault, Net, Runtime,
+    Fault, Level, Net, Runtime,
     archiver::Feeder,
     checkpoint_writer::Order,
     credentials::Credentials,
@@ -11,10 +11,10 @@ use crate::{
     meters::Meters,
     pending_requests::{PendingRequests, Turn},
     snapshot_transfer::{Decision, Outgoing},
-    telemetry,
+    telemetry::{self, LastTurn},
     watch_hubs::WatchHubs,
 };
-use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, store::Keyspace};
+use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, StateUpdate, store::Keyspace};
 use std::sync::Arc;
 
 pub struct EffectExecutor<R: Runtime> {
@@ -33,6 +33,8 @@ pub struct EffectExecutor<R: Runtime> {
     pub heartbeat_interval: Span,
     /// Applying an entry is logged if it takes longer.
     pub slow_apply: Span,
+    /// A state update with more changes is freed on a worker thread.
+    pub freed_inline: usize,
     pub credentials: Arc<Credentials>,
     /// Opened when this member has been removed from the cluster.
     pub expelled: Latch,
@@ -81,7 +83,14 @@ impl<R: Runtime> EffectExecutor<R> {
                 if let Some(feeder) = &mut self.feeder {
                     feeder.publish(&self.rt, &update, self.turn.begun);
                 }
-                self.latest_state.publish(update, |update| self.watch_hubs.publish(update));
+                let is_large =
+                    |update: &StateUpdate| update.is_jump || update.changes.len() > self.freed_inline;
+                let replaces_much = is_large(&update);
+                let before = self.latest_state.publish(update, |update| self.watch_hubs.publish(update));
+                if replaces_much || is_large(&before) {
+                    // The last reference frees every change, and every node of the trees that was replaced.
+                    self.rt.spawn_worker("free-state", async move { drop(before) });
+                }
             }
             Effect::Reply { ticket, outcome } => self.pending.resolve(ticket, outcome, self.turn),
             Effect::Peers { peers, removed } => self.rt.net().set_peers(&peers, &removed),
@@ -108,12 +117,14 @@ impl<R: Runtime> EffectExecutor<R> {
         self.checkpoints.push_completion(order);
     }
 
-    /// Counts late heartbeats: the turn that was due at `wake` begins at `now`.
-    pub fn notice_delay(&self, wake: Option<Moment>, now: Moment) {
-        if wake.is_some_and(|wake| now - wake > self.heartbeat_interval.times(2))
+    /// Counts and logs late heartbeats: the turn that was due at `wake` begins at `now`.
+    pub fn notice_delay(&self, wake: Option<Moment>, now: Moment, last_turn: &LastTurn) {
+        if let Some(late) =
+            wake.map(|wake| now - wake).filter(|late| *late > self.heartbeat_interval.times(2))
             && self.latest_state.latest().raft_status.leader == Some(self.me)
         {
             self.meters.late_heartbeats.add(1);
+            self.rt.log(Level::Warn, telemetry::late_heartbeat(self.heartbeat_interval, late, last_turn));
         }
     }
 

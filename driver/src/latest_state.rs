@@ -25,19 +25,24 @@ impl LatestState {
     }
 
     /// `tell` shows the update to others. Readers wait meanwhile, so none of them reads an older state than was shown.
-    pub fn publish(&self, update: Arc<StateUpdate>, tell: impl FnOnce(&Arc<StateUpdate>)) {
+    /// Returns the update that was the latest.
+    pub fn publish(
+        &self,
+        update: Arc<StateUpdate>,
+        tell: impl FnOnce(&Arc<StateUpdate>),
+    ) -> Arc<StateUpdate> {
         let before = {
             let mut latest = self.0.latest.write().expect("nothing panics while it holds this lock");
             tell(&update);
             self.0.leadership.update(&latest, &update);
             std::mem::replace(&mut *latest, update)
         };
-        drop(before);
         let waiting =
             std::mem::take(&mut *self.0.waiting.lock().expect("nothing panics while it holds this lock"));
         for waker in waiting {
             waker.wake();
         }
+        before
     }
 
     pub fn leadership(&self) -> Leadership {

@@ -28,7 +28,12 @@ use crate::{
 };
 use detcd_core::{
     ClientError, Config, Effect, Effects, Input, Line, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
-    SeededBug, Span, StateUpdate, auth::Principal, saved::Sizes, state::tally, watch::HubConfig,
+    SeededBug, Span, StateUpdate,
+    auth::Principal,
+    deferred::{Deferred, Read},
+    saved::Sizes,
+    state::tally,
+    watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::sync::{Arc, atomic::AtomicU64};
@@ -232,6 +237,7 @@ async fn assemble<R: Runtime>(
         meters: meters.clone(),
         heartbeat_interval: node.0.config.heartbeat_interval,
         slow_apply: node.0.config.slow_apply,
+        freed_inline: 2 * limits.apply_slice_records,
         credentials: node.0.credentials.clone(),
         expelled: node.0.expelled.clone(),
         released: node.0.released.clone(),
@@ -474,6 +480,11 @@ impl<R: Runtime> Node<R> {
         let pending = meters.proposal();
         let (outcome, timing) = self.0.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
         drop(pending);
+        let outcome = match outcome {
+            // The box keeps the futures of writes small.
+            Ok(Reply::Deferred(deferred)) => Box::pin(self.complete(*deferred)).await,
+            outcome => outcome,
+        };
         rt.note_steps(&[
             (Step::Receive, begun),
             (Step::Queue, timing.taken),
@@ -482,6 +493,18 @@ impl<R: Runtime> Node<R> {
         ]);
         meters.answered(operation, outcome.as_ref().map(|_| ()), rt.now() - begun);
         outcome
+    }
+
+    /// Evaluates the reads of a write that has been applied.
+    async fn complete(&self, mut deferred: Deferred) -> Outcome {
+        let mut results = Vec::with_capacity(deferred.reads.len());
+        for read in std::mem::take(&mut deferred.reads) {
+            results.push(match read {
+                Read::Pair(_) => read.evaluate(),
+                Read::Range(range) => self.read_deferred(range.0, range.1).await?,
+            });
+        }
+        Ok(deferred.complete_with(results))
     }
 
     /// Waits until [`Node::latest`] is linearizable: at least as new as every request that was answered before this

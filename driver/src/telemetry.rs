@@ -1,6 +1,6 @@
 //! Logs the notes of the core and counts some of them.
 use crate::{Level, Runtime, meters::Meters};
-use detcd_core::{Line, MemberId, Note, Span, View, version::SERVER};
+use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER};
 
 pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::LeaderChanged { leader: Some(_), .. } = note {
@@ -38,9 +38,45 @@ pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
 
 /// Logs a slow apply in etcd's words.
 pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
-    let millis = |span: Span| format!("{}ms", span.as_millis());
     let line = Line::new("apply request took too long");
     rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
+}
+
+/// What a turn has done, to explain a late heartbeat after it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastTurn {
+    pub took: Span,
+    pub inputs: usize,
+    /// The entries that it finished applying.
+    pub entries: u64,
+    pub is_mid_entry: bool,
+    pub pace: Pace,
+}
+
+/// etcd's message, which alerts match, and the cause. The WAL has a dedicated thread, so its disk is never the cause.
+pub fn late_heartbeat(interval: Span, late: Span, last_turn: &LastTurn) -> Line {
+    let line = Line::new(
+        "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
+    )
+    .with("heartbeat-interval", millis(interval))
+    .with("expected-duration", millis(interval.times(2)))
+    .with("exceeded-duration", millis(Span(late.0 - interval.0)));
+    if last_turn.took.times(2) < late {
+        let cause = "the consensus thread did not run: CPU starvation or throttling, swapping, a paused process, \
+                     or a flood on the peer port";
+        return line.with("cause", cause);
+    }
+    line.with("cause", "the previous turn of the consensus thread was slow")
+        .with("turn-took", millis(last_turn.took))
+        .with("turn-inputs", last_turn.inputs as u64)
+        .with("turn-applied-entries", last_turn.entries)
+        .with("turn-in-large-entry", last_turn.is_mid_entry)
+        .with("turn-compaction-records", last_turn.pace.compaction_visits as u64)
+        .with("turn-relocation-records", last_turn.pace.relocation_visits as u64)
+}
+
+fn millis(span: Span) -> String {
+    format!("{}ms", span.as_millis())
 }
 
 fn level(note: &Note) -> Level {
@@ -82,5 +118,20 @@ fn level(note: &Note) -> Level {
         | Note::MessageRefused { .. } => Level::Warn,
         Note::LogTailLost { .. } => Level::Error,
         Note::LogCompacted { .. } | Note::LeaseExpired { .. } => Level::Debug,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_heartbeat_names_the_slow_turn_or_the_starved_thread() {
+        let line = |took| {
+            let last_turn = LastTurn { took: Span::millis(took), entries: 7, ..LastTurn::default() };
+            late_heartbeat(Span::millis(100), Span::millis(500), &last_turn).to_string()
+        };
+        assert!(line(450).contains("previous turn") && line(450).contains("450ms"), "{}", line(450));
+        assert!(line(1).contains("did not run") && !line(1).contains("turn-took"), "{}", line(1));
     }
 }

@@ -1,9 +1,15 @@
 //! The main loop of a member: each turn gives the waiting inputs to the core and starts the effects that it returns.
 use crate::{
-    Runtime, effect_executor::EffectExecutor, mailbox::Mailbox, milestones, pending_requests::Turn,
-    recorder::Recorder, size_probe::SizeProbe, telemetry,
+    Runtime,
+    effect_executor::EffectExecutor,
+    mailbox::Mailbox,
+    milestones,
+    pending_requests::Turn,
+    recorder::Recorder,
+    size_probe::SizeProbe,
+    telemetry::{self, LastTurn},
 };
-use detcd_core::{Effects, Input, Line, Moment, Replica, Ticket, saved::sizes_of, state::Tally};
+use detcd_core::{Effects, Input, Line, Moment, Pacer, Replica, Ticket, saved::sizes_of, state::Tally};
 use std::{
     iter, mem,
     sync::Arc,
@@ -12,6 +18,7 @@ use std::{
 
 pub struct Turns<R: Runtime> {
     replica: Replica,
+    pacer: Pacer,
     effects: Effects,
     batch: Vec<Input>,
     inbox: Mailbox<Input>,
@@ -20,8 +27,11 @@ pub struct Turns<R: Runtime> {
     executor: EffectExecutor<R>,
     /// The core's tally after the last turn.
     tally: Arc<Tally>,
-    /// The next deadline of the core.
+    /// The next deadline of the core or the pacer.
     wake: Option<Moment>,
+    last_turn: LastTurn,
+    /// A compaction has ended, and no view shows that yet.
+    is_compacted: bool,
     recorder: Option<Box<Recorder>>,
     repeats: bool,
     size_probe: SizeProbe,
@@ -43,6 +53,7 @@ impl<R: Runtime> Turns<R> {
         let repeats = recorder.is_none() && executor.rt.repeats_turns();
         Turns {
             replica,
+            pacer: Pacer::default(),
             effects,
             batch,
             inbox,
@@ -50,6 +61,8 @@ impl<R: Runtime> Turns<R> {
             executor,
             tally,
             wake,
+            last_turn: LastTurn::default(),
+            is_compacted: false,
             recorder,
             repeats,
             size_probe,
@@ -57,7 +70,10 @@ impl<R: Runtime> Turns<R> {
     }
 
     fn take_turn(&mut self, begun: Moment) {
-        self.executor.notice_delay(self.wake.filter(|wake| *wake > Moment(0)), begun);
+        self.executor.notice_delay(self.wake.filter(|wake| *wake > Moment(0)), begun, &self.last_turn);
+        let pace = self.pacer.before_turn(begun, &self.replica);
+        let (inputs, applied_before) = (self.batch.len(), self.replica.applied().0);
+        self.batch.extend(pace.map(Input::Pace));
         self.executor.pending.taken(self.batch.iter().filter_map(timed), begun);
         if let Some(recorder) = &mut self.recorder {
             let rt = &self.executor.rt;
@@ -69,12 +85,13 @@ impl<R: Runtime> Turns<R> {
         }
         let changes = milestones::before_turn(&self.executor.rt, &self.replica, &self.batch, begun);
         let before = self.effects.len();
-        self.wake = self.replica.turn(begun, self.batch.drain(..), &mut self.effects);
+        let wake = self.replica.turn(begun, self.batch.drain(..), &mut self.effects);
         if let Some(recorder) = &mut self.recorder {
-            recorder.end_turn(&self.effects, before, self.wake, &self.replica);
+            recorder.end_turn(&self.effects, before, wake, &self.replica);
         }
+        self.wake = wake.into_iter().chain(self.pacer.after_turn(begun, &self.replica)).min();
         if self.repeats {
-            self.repeat_turn(begun);
+            self.repeat_turn(begun, wake);
         }
         if let Some(feeder) = &mut self.executor.feeder {
             feeder.after_turn(&self.executor.rt, &self.replica);
@@ -87,11 +104,19 @@ impl<R: Runtime> Turns<R> {
         milestones::after_turn(&self.executor.rt, &self.replica, &self.effects, &changes);
         self.executor.turn = Turn { begun, ended: begun };
         // Most turns apply nothing.
-        let is_compacted = !Arc::ptr_eq(self.replica.tally(), &self.tally) && self.count_applied(begun);
+        self.is_compacted |= !Arc::ptr_eq(self.replica.tally(), &self.tally) && self.count_applied(begun);
         for effect in self.effects.drain() {
             self.executor.execute(effect);
         }
-        if is_compacted
+        self.last_turn = LastTurn {
+            took: self.executor.rt.now() - begun,
+            inputs,
+            entries: self.replica.applied().0.saturating_sub(applied_before),
+            is_mid_entry: self.replica.is_mid_entry(),
+            pace: pace.unwrap_or_default(),
+        };
+        if !self.replica.is_mid_entry()
+            && mem::take(&mut self.is_compacted)
             && let Some(done) = self.executor.latest_state.latest().view.keyspace.compaction_hashes().last()
         {
             let line = Line::new("finished scheduled compaction");
@@ -101,15 +126,15 @@ impl<R: Runtime> Turns<R> {
     }
 
     /// Finds work that the core has left undone without asking for another turn.
-    fn repeat_turn(&mut self, now: Moment) {
-        if self.wake.is_some_and(|wake| wake <= now) {
+    fn repeat_turn(&mut self, now: Moment, asked: Option<Moment>) {
+        if asked.is_some_and(|wake| wake <= now) {
             return;
         }
         let before = self.effects.len();
         let wake = self.replica.turn(now, iter::empty(), &mut self.effects);
         let late = self.effects.iter().nth(before);
         assert!(late.is_none(), "left for the next input: {late:?}");
-        assert_eq!(wake, self.wake, "another turn changes the deadline");
+        assert_eq!(wake, asked, "another turn changes the deadline");
     }
 
     /// Adds the work of a turn to the meters. Returns whether a compaction has ended.
@@ -165,7 +190,12 @@ pub async fn run<R: Runtime>(mut turns: Turns<R>) {
     turns.take_turn(turns.executor.rt.now());
     let inbox = turns.inbox.clone();
     while inbox.recv_until(&turns.executor.rt, turns.wake, &mut turns.batch, turns.inputs_max).await {
-        turns.take_turn(turns.executor.rt.now());
+        let now = turns.executor.rt.now();
+        turns.take_turn(now);
+        // The peer links share this thread: they must send and receive between turns that follow each other.
+        if turns.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
+            turns.executor.rt.yield_now().await;
+        }
     }
     turns.stop();
 }

@@ -1,35 +1,64 @@
 //! DeleteRange.
+use super::job::{Command, Job, Slice};
 use crate::{
-    KeyRange, lease,
+    KeyRange, Reply,
+    deferred::Read,
+    lease,
     query::header,
-    store::{Change, Record, Store, Write},
+    store::{Change, Store},
 };
-use alloc::vec::Vec;
-use detcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
+use alloc::{boxed::Box, vec::Vec};
+use core::task::Poll;
+use detcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest};
 
-/// Deleting nothing is no error and takes no revision.
+/// Deletes in one piece. Deleting nothing is no error and takes no revision.
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,
     request: &DeleteRangeRequest,
 ) -> (DeleteRangeResponse, Vec<Change>) {
-    let mut write = store.begin();
-    let response = execute(&mut write, leases, request);
-    (response, write.finish())
+    match Job::run(Command::Delete(request.clone()), store, leases) {
+        Ok((Reply::DeleteRange(response), changes)) => (response, changes),
+        other => unreachable!("a delete ended with {other:?}"),
+    }
 }
 
-pub(super) fn execute(
-    write: &mut Write<'_>,
-    leases: &mut lease::Table,
-    request: &DeleteRangeRequest,
-) -> DeleteRangeResponse {
-    let deleted = write.delete_range(&KeyRange::new(request.key.clone(), request.range_end.clone()));
-    for record in deleted.iter().filter(|record| record.lease() != 0) {
+/// A delete that has begun. It needs no cursor: the keys that are left are those that the range still has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deleting {
+    deleted: usize,
+}
+
+pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Poll<DeleteRangeResponse> {
+    let Slice { write, leases, reads, deleting, budget } = slice;
+    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let Deleting { deleted: before } = deleting.take().unwrap_or_else(|| {
+        let keyspace = write.keyspace();
+        reads.operation(|| match request.prev_kv {
+            false => None,
+            true if range.is_single() => keyspace.get(&request.key, 0).cloned().map(Read::Pair),
+            true => {
+                let (key, range_end) = (request.key.clone(), request.range_end.clone());
+                let previous = RangeRequest { key, range_end, ..RangeRequest::default() };
+                Some(Read::Range(Box::new((keyspace.clone(), previous))))
+            }
+        });
+        Deleting { deleted: 0 }
+    });
+    let max = (**budget).max(1);
+    let records = write.delete_first(&range, max);
+    for record in records.iter().filter(|record| record.lease() != 0) {
         leases.detach(record.lease(), record.key());
     }
-    DeleteRangeResponse {
-        header: header(write.revision()),
-        deleted: deleted.len() as i64,
-        prev_kvs: if request.prev_kv { deleted.iter().map(Record::to_kv).collect() } else { Vec::new() },
+    **budget = budget.saturating_sub(records.len().max(1));
+    let deleted = before + records.len();
+    if records.len() == max && !range.is_single() {
+        **deleting = Some(Deleting { deleted });
+        return Poll::Pending;
     }
+    Poll::Ready(DeleteRangeResponse {
+        header: header(write.revision()),
+        deleted: deleted as i64,
+        prev_kvs: Vec::new(),
+    })
 }

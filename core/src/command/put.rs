@@ -1,6 +1,8 @@
 //! Put.
 use crate::{
-    ClientError, lease,
+    ClientError, Reply,
+    deferred::{Read, Reads},
+    lease,
     query::header,
     store::{Change, Keyspace, Record, Store, Write},
 };
@@ -8,18 +10,30 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{PutRequest, PutResponse};
 
-/// [`ClientError::LeaseNotFound`], or [`ClientError::KeyNotFound`] if a key whose value or lease is to be kept does
-/// not exist.
+/// Like [`apply_deferring`], with the previous pair in the response.
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,
     request: &PutRequest,
 ) -> Result<(PutResponse, Vec<Change>), ClientError> {
+    let (reply, changes) = apply_deferring(store, leases, request, Reads::new(true))?;
+    let Reply::Put(response) = reply.complete() else { unreachable!("a put has a put's response") };
+    Ok((response, changes))
+}
+
+/// [`ClientError::LeaseNotFound`], or [`ClientError::KeyNotFound`] if a key whose value or lease is to be kept does
+/// not exist.
+pub(crate) fn apply_deferring(
+    store: &mut Store,
+    leases: &mut lease::Table,
+    request: &PutRequest,
+    mut reads: Reads,
+) -> Result<(Reply, Vec<Change>), ClientError> {
     lease_exists(leases, request)?;
     key_exists(store.keyspace(), request)?;
     let mut write = store.begin();
-    let response = execute(&mut write, leases, request);
-    Ok((response, write.finish()))
+    let response = execute(&mut write, leases, request, &mut reads);
+    Ok((reads.attach_to(Reply::Put(response)), write.finish()))
 }
 
 pub(super) fn lease_exists(leases: &lease::Table, request: &PutRequest) -> Result<(), ClientError> {
@@ -41,7 +55,12 @@ pub(super) fn keeps(request: &PutRequest) -> bool {
 }
 
 /// Writes a put that was checked.
-pub(super) fn execute(write: &mut Write<'_>, leases: &mut lease::Table, request: &PutRequest) -> PutResponse {
+pub(super) fn execute(
+    write: &mut Write<'_>,
+    leases: &mut lease::Table,
+    request: &PutRequest,
+    reads: &mut Reads,
+) -> PutResponse {
     let (key, mut value, mut lease) = (&request.key[..], &request.value, request.lease);
     let kept_value: Bytes;
     if keeps(request) {
@@ -57,8 +76,6 @@ pub(super) fn execute(write: &mut Write<'_>, leases: &mut lease::Table, request:
     let prev = write.put_shared(key, value, lease);
     let lease_before = prev.as_ref().map_or(0, Record::lease);
     leases.reattach(lease_before, lease, key);
-    PutResponse {
-        header: header(write.revision()),
-        prev_kv: prev.filter(|_| request.prev_kv).map(|prev| prev.to_kv()),
-    }
+    reads.operation(|| prev.filter(|_| request.prev_kv).map(Read::Pair));
+    PutResponse { header: header(write.revision()), prev_kv: None }
 }

@@ -1,83 +1,255 @@
 //! Txn: evaluates the compares, checks every operation of the chosen branch, then executes them in order.
-use super::{delete, put};
-use crate::{
-    ClientError, KeyRange, SeededBug, lease,
-    query::{Plan, Step, header, range_in, readable_in_txn},
-    store::{Change, Store, Write},
+use super::{
+    delete,
+    job::{Command, Job, Slice},
+    put,
 };
-use alloc::vec::Vec;
-use detcd_proto::etcdserverpb::{ResponseHeader, ResponseOp, TxnRequest, TxnResponse, response_op::Response};
+use crate::{
+    ClientError, KeyRange, Reply, SeededBug,
+    deferred::{Read, Reads},
+    lease,
+    query::{Comparing, range_in, readable_in_txn},
+    store::{Change, Keyspace, Store},
+};
+use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
+use core::{
+    mem,
+    task::{Poll, ready},
+};
+use detcd_proto::etcdserverpb::{
+    Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    compare::CompareTarget, request_op::Request, response_op::Response,
+};
 
-/// Rejected as a whole, before anything is written, if an operation on the chosen path fails its check:
-/// [`ClientError::FutureRev`], [`ClientError::Compacted`], [`ClientError::KeyNotFound`],
+/// Comparing a value counts as this many visits: the value can be large, or on the disk.
+const VALUE_VISITS: usize = 16;
+
+/// Applies a transaction in one piece. It is rejected as a whole, before anything is written, if an operation on the chosen
+/// path fails its check: [`ClientError::FutureRev`], [`ClientError::Compacted`], [`ClientError::KeyNotFound`],
 /// [`ClientError::LeaseNotFound`].
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,
     request: &TxnRequest,
 ) -> Result<(TxnResponse, Vec<Change>), ClientError> {
-    let plan = Plan::of(store.keyspace(), request, store.bugs);
-    check(store, leases, &plan, &mut Vec::new())?;
-    let mut write = store.begin();
-    let responses = execute(&mut write, leases, &plan);
-    let response = TxnResponse { header: header(write.revision()), succeeded: plan.succeeded, responses };
-    let mut changes = write.finish();
-    if store.bugs.has(SeededBug::DupOrGhostEvent) && changes.len() > 1 {
-        changes.extend(changes.last().cloned());
+    match Job::run(Command::Txn(request.clone()), store, leases)? {
+        (Reply::Txn(response), changes) => Ok((response, changes)),
+        other => unreachable!("a transaction ended with {other:?}"),
     }
-    Ok((response, changes))
 }
 
-/// `deleted` collects the ranges that earlier operations delete.
-fn check(
-    store: &Store,
-    leases: &lease::Table,
-    plan: &Plan<'_>,
-    deleted: &mut Vec<KeyRange>,
-) -> Result<(), ClientError> {
-    let keyspace = store.keyspace();
-    for step in &plan.steps {
-        match step {
+/// Whether the transaction compares and deletes only single keys, and has at most `visits` compares and operations.
+pub(super) fn is_within(request: &TxnRequest, visits: &mut usize) -> bool {
+    let own = request.compare.len() + request.success.len().max(request.failure.len());
+    let Some(left) = visits.checked_sub(own) else { return false };
+    *visits = left;
+    request.compare.iter().all(|guard| guard.range_end.is_empty())
+        && request.success.iter().chain(&request.failure).all(|op| match &op.request {
+            Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
+            Some(Request::RequestTxn(nested)) => is_within(nested, visits),
+            Some(Request::RequestRange(_) | Request::RequestPut(_)) | None => true,
+        })
+}
+
+/// How far a transaction has come.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    outermost: Level,
+    /// The compare that is paused.
+    comparing: Option<Comparing>,
+    /// The ranges that the checked operations delete.
+    deleted: Vec<KeyRange>,
+    is_planned: bool,
+}
+
+/// The progress of one transaction, without those around it.
+#[derive(Clone, Debug, Default)]
+struct Level {
+    /// The number of compares that hold so far.
+    compared: usize,
+    succeeded: Option<bool>,
+    /// The number of checked operations of the chosen branch.
+    checked: usize,
+    /// The nested transactions of that branch, from the first that is not executed to the last whose check has begun.
+    nested: VecDeque<Level>,
+    is_checking_nested: bool,
+    responses: Vec<ResponseOp>,
+}
+
+impl Progress {
+    /// Evaluates every compare, nested ones too, and checks the chosen operations, in the state before the transaction.
+    pub fn plan(
+        &mut self,
+        store: &Store,
+        leases: &lease::Table,
+        request: &TxnRequest,
+        budget: &mut usize,
+    ) -> Poll<Result<(), ClientError>> {
+        if !self.is_planned {
+            let Progress { outermost, comparing, deleted, .. } = self;
+            ready!(Planner { store, leases, comparing, deleted, budget }.plan(outermost, request, None))?;
+            self.is_planned = true;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Executes a planned transaction. The caller fills in the header.
+    pub fn execute(&mut self, slice: &mut Slice<'_>, request: &TxnRequest) -> Poll<TxnResponse> {
+        self.outermost.execute(slice, request)
+    }
+}
+
+struct Planner<'a> {
+    store: &'a Store,
+    leases: &'a lease::Table,
+    comparing: &'a mut Option<Comparing>,
+    deleted: &'a mut Vec<KeyRange>,
+    budget: &'a mut usize,
+}
+
+impl Planner<'_> {
+    /// `parent`: the verdict of the transaction around this one.
+    fn plan(
+        &mut self,
+        level: &mut Level,
+        request: &TxnRequest,
+        parent: Option<bool>,
+    ) -> Poll<Result<(), ClientError>> {
+        if level.succeeded.is_none() {
+            let holds = ready!(self.compare_all(level, request));
+            let inherits = self.store.bugs.has(SeededBug::NestedTxnParentVerdict);
+            level.succeeded = Some(parent.filter(|_| inherits).unwrap_or(holds));
+        }
+        while let Some(op) = level.branch(request).get(level.checked) {
+            if *self.budget == 0 {
+                return Poll::Pending;
+            }
+            if let Some(Request::RequestTxn(nested)) = &op.request {
+                if !mem::replace(&mut level.is_checking_nested, true) {
+                    level.nested.push_back(Level::default());
+                }
+                let inner = level.nested.back_mut().expect("its check has begun");
+                ready!(self.plan(inner, nested, level.succeeded))?;
+                level.is_checking_nested = false;
+            } else {
+                self.check(op)?;
+            }
+            *self.budget = self.budget.saturating_sub(1);
+            level.checked += 1;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn compare_all(&mut self, level: &mut Level, request: &TxnRequest) -> Poll<bool> {
+        while let Some(guard) = request.compare.get(level.compared) {
+            if !ready!(self.compare(guard)) {
+                return Poll::Ready(false);
+            }
+            level.compared += 1;
+        }
+        Poll::Ready(true)
+    }
+
+    fn compare(&mut self, guard: &Compare) -> Poll<bool> {
+        if *self.budget == 0 {
+            return Poll::Pending;
+        }
+        let weight = if guard.target == CompareTarget::Value as i32 { VALUE_VISITS } else { 1 };
+        let granted = self.budget.div_ceil(weight);
+        let (mut comparing, mut left) =
+            (self.comparing.take().unwrap_or_else(|| Comparing::new(guard)), granted);
+        let holds = comparing.step(self.store.keyspace(), guard, self.store.bugs, &mut left);
+        *self.budget = self.budget.saturating_sub((granted - left).max(1).saturating_mul(weight));
+        if holds.is_none() {
+            *self.comparing = Some(comparing);
+        }
+        holds.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    fn check(&mut self, op: &RequestOp) -> Result<(), ClientError> {
+        let keyspace = self.store.keyspace();
+        match &op.request {
             // The bug lets the outcome depend on how far this member has removed compacted records.
-            Step::Range(request)
-                if store.bugs.has(SeededBug::TxnRangeAtCompactedRev)
-                    && (store.compacted_physically()..keyspace.compact_revision())
+            Some(Request::RequestRange(request))
+                if self.store.bugs.has(SeededBug::TxnRangeAtCompactedRev)
+                    && (self.store.compacted_physically()..keyspace.compact_revision())
                         .contains(&request.revision) => {}
-            Step::Range(request) => readable_in_txn(keyspace, request.revision)?,
-            Step::Put(request) => {
-                put::lease_exists(leases, request)?;
+            Some(Request::RequestRange(request)) => readable_in_txn(keyspace, request.revision)?,
+            Some(Request::RequestPut(request)) => {
+                put::lease_exists(self.leases, request)?;
                 put::key_exists(keyspace, request)?;
-                // An open-ended delete passes the duplicate-key rule, so it may have deleted the key by then.
-                if put::keeps(request) && deleted.iter().any(|range| range.contains(&request.key)) {
-                    return Err(ClientError::KeyNotFound);
+                if put::keeps(request) {
+                    *self.budget = self.budget.saturating_sub(self.deleted.len());
+                    // An open-ended delete passes the duplicate-key rule, so it may have deleted the key by then.
+                    if self.deleted.iter().any(|range| range.contains(&request.key)) {
+                        return Err(ClientError::KeyNotFound);
+                    }
                 }
             }
-            Step::DeleteRange(request) => {
-                deleted.push(KeyRange::new(request.key.clone(), request.range_end.clone()));
+            Some(Request::RequestDeleteRange(request)) => {
+                self.deleted.push(KeyRange::new(request.key.clone(), request.range_end.clone()));
             }
-            Step::Txn(nested) => check(store, leases, nested, deleted)?,
-            Step::Empty => {}
+            // Empty operations are rejected before they are proposed, so only an old log can have one.
+            Some(Request::RequestTxn(_)) | None => {}
         }
+        Ok(())
     }
-    Ok(())
 }
 
-fn execute(write: &mut Write<'_>, leases: &mut lease::Table, plan: &Plan<'_>) -> Vec<ResponseOp> {
-    let run = |step: &Step<'_>| {
-        let response = match step {
-            Step::Range(request) => Some(Response::ResponseRange(range_in(write.keyspace(), request))),
-            Step::Put(request) => Some(Response::ResponsePut(put::execute(write, leases, request))),
-            Step::DeleteRange(request) => {
-                Some(Response::ResponseDeleteRange(delete::execute(write, leases, request)))
+impl Level {
+    fn branch<'a>(&self, request: &'a TxnRequest) -> &'a [RequestOp] {
+        if self.succeeded.expect("the compares come first") { &request.success } else { &request.failure }
+    }
+
+    fn execute(&mut self, slice: &mut Slice<'_>, request: &TxnRequest) -> Poll<TxnResponse> {
+        let branch = self.branch(request);
+        self.responses.reserve_exact(branch.len() - self.responses.len());
+        while let Some(op) = branch.get(self.responses.len()) {
+            if *slice.budget == 0 {
+                return Poll::Pending;
             }
-            Step::Txn(nested) => Some(Response::ResponseTxn(TxnResponse {
-                header: Some(ResponseHeader::default()),
-                succeeded: nested.succeeded,
-                responses: execute(write, leases, nested),
-            })),
-            Step::Empty => None,
-        };
-        ResponseOp { response }
-    };
-    plan.steps.iter().map(run).collect()
+            let response = match &op.request {
+                Some(Request::RequestRange(request)) => {
+                    Some(Response::ResponseRange(defer(slice.write.keyspace(), request, slice.reads)))
+                }
+                Some(Request::RequestPut(request)) => Some(Response::ResponsePut(put::execute(
+                    &mut slice.write,
+                    slice.leases,
+                    request,
+                    slice.reads,
+                ))),
+                Some(Request::RequestDeleteRange(request)) => {
+                    Some(Response::ResponseDeleteRange(ready!(delete::execute(slice, request))))
+                }
+                Some(Request::RequestTxn(nested)) => {
+                    let inner = self.nested.front_mut().expect("it was planned");
+                    let response = ready!(inner.execute(slice, nested));
+                    self.nested.pop_front();
+                    Some(Response::ResponseTxn(response))
+                }
+                None => None,
+            };
+            *slice.budget = slice.budget.saturating_sub(1);
+            self.responses.push(ResponseOp { response });
+        }
+        Poll::Ready(TxnResponse {
+            header: Some(ResponseHeader::default()),
+            succeeded: self.succeeded == Some(true),
+            responses: mem::take(&mut self.responses),
+        })
+    }
+}
+
+/// Captures what the range reads, and returns the part of its response that is known without reading a value.
+fn defer(keyspace: &Keyspace, request: &RangeRequest, reads: &mut Reads) -> RangeResponse {
+    let mut response = RangeResponse::default();
+    reads.operation(|| {
+        if !request.range_end.is_empty() {
+            return Some(Read::Range(Box::new((keyspace.clone(), request.clone()))));
+        }
+        response = range_in(keyspace, &RangeRequest { keys_only: true, sort_target: 0, ..request.clone() });
+        let has_value = !request.keys_only && !response.kvs.is_empty();
+        has_value.then(|| keyspace.get(&request.key, request.revision).cloned().map(Read::Pair))?
+    });
+    response
 }

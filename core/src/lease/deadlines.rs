@@ -5,7 +5,10 @@
 //! time, plus an election timeout for the time without a leader. So a lease may live longer than granted, never
 //! shorter.
 use super::schedule::Schedule;
-use crate::{Limits, Moment, SeededBug, SeededBugs, Span};
+use crate::{
+    Limits, Moment, SeededBug, SeededBugs, Span,
+    store::tree::{Counted, Tree},
+};
 use alloc::{collections::BTreeMap, vec::Vec};
 use detcd_proto::etcdserverpb::LeaseCheckpoint;
 
@@ -16,9 +19,34 @@ const EXPIRIES_PER_SEC: u64 = 750;
 /// The pause between two full checkpoints, so that a million leases do not fill the log.
 const CHECKPOINT_PAUSE: Span = Span::millis(1);
 
+/// The deadline of each lease. Clones share everything, so that another thread can sort the leases.
+#[derive(Clone, Debug, Default)]
+pub struct Ends(Tree<i64, Moment>);
+
+impl Counted for Moment {}
+
+impl Ends {
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The ids of all leases, in the order in which they expire.
+    pub fn by_expiry(&self) -> Vec<i64> {
+        let mut ends: Vec<(Moment, i64)> = self.0.iter().map(|(lease, end)| (*end, *lease)).collect();
+        ends.sort_unstable();
+        ends.into_iter().map(|(_, lease)| lease).collect()
+    }
+}
+
+impl PartialEq for Ends {
+    fn eq(&self, other: &Ends) -> bool {
+        self.0.iter().eq(other.0.iter())
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Deadlines {
-    ends: BTreeMap<i64, Moment>,
+    ends: Ends,
     /// When to revoke each lease: at its deadline, and again if the revocation failed.
     expiries: Schedule,
     not_before: Moment,
@@ -48,11 +76,18 @@ impl Deadlines {
         if ends.len() >= limits.leases_spread {
             spread(&mut ends);
         }
-        let mut deadlines = Deadlines { checkpoint_every, limits, bugs, ..Deadlines::default() };
-        for (end, lease) in ends {
-            deadlines.set(now, lease, end);
+        // Built in bulk: this runs in one turn, and inserting each lease takes several times as long.
+        ends.sort_unstable_by_key(|(_, lease)| *lease);
+        let long = ends.iter().filter(|(end, _)| *end - now > checkpoint_every);
+        Deadlines {
+            ends: Ends(Tree::of_ascending(ends.iter().map(|(end, lease)| (*lease, *end)))),
+            checkpoints: long.map(|(_, lease)| (now + checkpoint_every, *lease)).collect(),
+            expiries: ends.into_iter().collect(),
+            checkpoint_every,
+            limits,
+            bugs,
+            ..Deadlines::default()
         }
-        deadlines
     }
 
     /// The lease was granted for `ttl` seconds. If more have expired than may be revoked at once, the rest is due earlier:
@@ -70,7 +105,7 @@ impl Deadlines {
 
     /// The lease was revoked.
     pub fn remove(&mut self, lease: i64) {
-        self.ends.remove(&lease);
+        self.ends.0.remove(&lease);
         if self.bugs.has(SeededBug::RevokedLeaseKeepsDeadline) {
             self.expiries.unqueue(lease);
         } else {
@@ -82,21 +117,18 @@ impl Deadlines {
 
     /// The lease has expired, and its revocation is not applied yet.
     pub fn is_expired(&self, now: Moment, lease: i64) -> bool {
-        self.ends.get(&lease).is_some_and(|end| *end <= now)
+        self.ends.0.get(&lease).is_some_and(|end| *end <= now)
     }
 
     /// Whole seconds left, rounded down; negative if the revocation is late. None: not counted.
     pub fn remaining_secs(&self, now: Moment, lease: i64) -> Option<i64> {
-        let end = *self.ends.get(&lease)?;
+        let end = *self.ends.0.get(&lease)?;
         let (left, late) = ((end - now).as_secs(), (now - end).as_secs());
         Some(i64::try_from(left).unwrap_or(i64::MAX) - i64::try_from(late).unwrap_or(i64::MAX))
     }
 
-    /// All leases, the one that expires first in front.
-    pub fn by_end(&self) -> Vec<i64> {
-        let mut ends: Vec<(Moment, i64)> = self.ends.iter().map(|(lease, end)| (*end, *lease)).collect();
-        ends.sort_unstable();
-        ends.into_iter().map(|(_, lease)| lease).collect()
+    pub fn ends(&self) -> Ends {
+        self.ends.clone()
     }
 
     /// When to call `expired` or `checkpoints` next.
@@ -143,7 +175,7 @@ impl Deadlines {
         while batch.len() < self.limits.lease_checkpoints
             && let Some(id) = self.checkpoints.due(now)
         {
-            let left = self.ends.get(&id).map_or(Span::ZERO, |end| *end - now);
+            let left = self.ends.0.get(&id).map_or(Span::ZERO, |end| *end - now);
             self.schedule_checkpoint(now, id, left);
             if left > Span::ZERO {
                 let remaining_ttl =
@@ -177,7 +209,7 @@ impl Deadlines {
     }
 
     fn set(&mut self, now: Moment, lease: i64, end: Moment) {
-        self.ends.insert(lease, end);
+        self.ends.0.insert(lease, end);
         self.expiries.set(lease, end);
         self.schedule_checkpoint(now, lease, end - now);
     }
@@ -206,6 +238,7 @@ fn spread(ends: &mut [(Moment, i64)]) {
     }
 }
 
+crate::saved::saved!(tuple Ends(ends));
 crate::saved::saved!(struct Deadlines {
     ends, expiries, not_before, checkpoint_every, checkpoints, checkpoints_not_before, checkpointing, limits, bugs
 });
@@ -299,14 +332,14 @@ mod tests {
         for now in 0..10_000 {
             let now = Moment::default() + Span::millis(now);
             for _ in 0..10 {
-                let granted = revoked + deadlines.ends.len() as i64;
+                let granted = revoked + deadlines.ends.0.len() as i64;
                 deadlines.grant(now, granted, 1);
             }
             for lease in deadlines.expired(now, RETRY) {
                 deadlines.remove(lease);
                 revoked += 1;
             }
-            left_max = left_max.max(deadlines.ends.len());
+            left_max = left_max.max(deadlines.ends.0.len());
         }
         assert!((10_000..12_000).contains(&left_max), "{left_max}");
     }

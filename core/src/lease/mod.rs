@@ -6,5 +6,5 @@ mod deadlines;
 mod schedule;
 mod table;
 
-pub use deadlines::Deadlines;
+pub use deadlines::{Deadlines, Ends};
 pub use table::{Lease, Table};

@@ -41,4 +41,11 @@ impl Schedule {
     }
 }
 
+impl FromIterator<(Moment, i64)> for Schedule {
+    fn from_iter<I: IntoIterator<Item = (Moment, i64)>>(moments: I) -> Schedule {
+        let queued: BTreeMap<i64, Moment> = moments.into_iter().map(|(at, lease)| (lease, at)).collect();
+        Schedule { queue: queued.iter().map(|(lease, at)| (*at, *lease)).collect(), queued }
+    }
+}
+
 crate::saved::saved!(struct Schedule { queue, queued });

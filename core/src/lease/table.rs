@@ -27,6 +27,15 @@ impl Lease {
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.keys.iter().map(|(key, ())| key)
     }
+
+    /// The attached keys without the first `skipped`, which are not visited.
+    pub fn keys_from(&self, skipped: usize) -> impl Iterator<Item = &Bytes> {
+        let mut keys = self.keys.iter();
+        if let Some(last) = skipped.checked_sub(1) {
+            keys.nth(last);
+        }
+        keys.map(|(key, ())| key)
+    }
 }
 
 /// All leases, ascending by id; ids may be negative. Clones share everything.

@@ -12,6 +12,7 @@ pub(crate) struct Plan<'a> {
     pub steps: Vec<Step<'a>>,
 }
 
+#[allow(dead_code)]
 pub(crate) enum Step<'a> {
     Range(&'a RangeRequest),
     Put(&'a PutRequest),

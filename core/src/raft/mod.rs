@@ -461,6 +461,12 @@ impl Raft {
         entries
     }
 
+    /// Takes back the entries after `last` from the batch that [`Raft::take_committed`] has just handed out.
+    pub fn put_back_after(&mut self, last: u64) {
+        assert!(last < self.applying, "only entries that were handed out come back");
+        (self.applying, self.conf_change_open) = (last, false);
+    }
+
     /// Answers to `read_index`: the context, and the index to apply before reading.
     pub fn take_reads(&mut self) -> Vec<(u64, u64)> {
         core::mem::take(&mut self.reads)

@@ -2,11 +2,11 @@
 use super::{Replica, boot::own_data, proposals::Waiter, reads::Reader};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
-    state::{AlarmChange, Applied, Event},
+    state::{AlarmChange, Applied, Budget, Event},
     store::tree::FETCHED_TOGETHER,
     wal::LearnerLimit,
 };
-use alloc::{boxed::Box, format, vec::Vec};
+use alloc::{boxed::Box, format};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{
@@ -15,15 +15,24 @@ use detcd_proto::{
     raftpb::{ConfChangeType, Entry},
 };
 
+/// Entries are taken from Raft in batches of this many bytes for each visit that is left, so that few are put back.
+const BYTES_PER_VISIT: usize = 128;
+
 impl Replica {
-    /// Applies committed entries, as many as one turn may.
-    pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) {
-        let mut left = self.config.max_apply_bytes;
-        self.is_behind = false;
-        loop {
-            let entries = if self.is_halted { Vec::new() } else { self.raft.take_committed(left) };
+    /// Applies committed entries, as far as one turn may. Returns whether the limit on visits has ended that.
+    pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) -> bool {
+        let is_whole = self.is_replaying || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
+        let mut budget =
+            Budget::new(if is_whole { usize::MAX } else { self.config.limits.apply_slice_records });
+        let mut bytes_left = self.config.max_apply_bytes;
+        if let Some(entry) = self.paused_entry.take() {
+            self.apply_slice(now, entry, &mut budget, effects);
+        }
+        while !self.is_halted && self.paused_entry.is_none() && budget.left() > 0 && bytes_left > 0 {
+            let entries =
+                self.raft.take_committed(bytes_left.min(budget.left().saturating_mul(BYTES_PER_VISIT)));
             if entries.is_empty() {
-                return;
+                break;
             }
             let mut entries = entries.into_iter();
             for nth in 0.. {
@@ -34,19 +43,45 @@ impl Replica {
                 if self.is_replaying && self.config.memory.is_some() {
                     own_data(&mut entry);
                 }
-                left = left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));
-                self.apply(now, &entry, effects);
+                bytes_left = bytes_left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));
+                let index = entry.index;
+                self.apply_slice(now, entry, &mut budget, effects);
                 if self.is_halted {
-                    return;
+                    break;
                 }
-                if let Some(feed) = &mut self.feed {
-                    feed.push(entry);
+                if (budget.left() == 0 || self.paused_entry.is_some()) && entries.len() > 0 {
+                    self.raft.put_back_after(index);
+                    break;
                 }
             }
-            if left == 0 {
-                self.is_behind = true;
-                return;
-            }
+        }
+        let is_sliced = budget.left() == 0 || self.paused_entry.is_some();
+        self.is_behind = !self.is_halted && (is_sliced || bytes_left == 0);
+        is_sliced
+    }
+
+    /// Begins or continues an entry. It becomes `paused_entry` if the budget ends first.
+    fn apply_slice(&mut self, now: Moment, entry: Entry, budget: &mut Budget, effects: &mut Effects) {
+        let is_next =
+            entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
+        assert!(is_next, "entries are applied in order and each once");
+        assert!(entry.term >= self.applied_term, "terms do not go back");
+        let altered = self.puts_another_value(&entry);
+        let is_awaited = |id| self.proposals.is_awaited(id);
+        let applied = self.state.apply_within(
+            altered.as_ref().unwrap_or(&entry),
+            &mut self.changes,
+            budget,
+            &is_awaited,
+        );
+        let Some(applied) = applied else {
+            self.paused_entry = Some(entry);
+            return;
+        };
+        budget.spend(1);
+        self.end_entry(now, &entry, applied, effects);
+        if let Some(feed) = self.feed.as_mut().filter(|_| !self.is_halted) {
+            feed.push(entry);
         }
     }
 
@@ -62,14 +97,8 @@ impl Replica {
         Some(Entry { data: Some(request.encode_to_vec().into()), ..entry.clone() })
     }
 
-    fn apply(&mut self, now: Moment, entry: &Entry, effects: &mut Effects) {
-        let is_next =
-            entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
-        assert!(is_next, "entries are applied in order and each once");
-        assert!(entry.term >= self.applied_term, "terms do not go back");
-        let altered = self.puts_another_value(entry);
-        let entry = altered.as_ref().unwrap_or(entry);
-        let Applied { request, outcome, event } = self.state.apply(entry, &mut self.changes);
+    fn end_entry(&mut self, now: Moment, entry: &Entry, applied: Applied, effects: &mut Effects) {
+        let Applied { request, outcome, event } = applied;
         if let Event::Unsupported(why) = event {
             self.is_halted = true;
             let why = format!("entry {} of the log cannot be carried out: {why}", entry.index);
@@ -190,7 +219,7 @@ impl Replica {
             if let Some(header) = header_of(&mut reply) {
                 *header = self.config.header(header.revision, self.raft.term());
             }
-            reply
+            if self.old_pacer.is_some() { reply.complete() } else { reply }
         })
     }
 }
@@ -200,6 +229,7 @@ fn header_of(reply: &mut Reply) -> Option<&mut ResponseHeader> {
         Reply::Put(response) => &mut response.header,
         Reply::DeleteRange(response) => &mut response.header,
         Reply::Txn(response) => &mut response.header,
+        Reply::Deferred(deferred) => return header_of(&mut deferred.reply),
         Reply::Compaction(response) => &mut response.header,
         Reply::LeaseGrant(response) => &mut response.header,
         Reply::LeaseRevoke(response) => &mut response.header,

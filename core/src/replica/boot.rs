@@ -14,14 +14,13 @@ use super::{
     reads::Reads,
     space::Space,
     storage::StorageVersion,
-    upkeep::Pacing,
 };
 use crate::{
-    Config, Effects, Moment, Note, Rng, SeededBug, Span,
+    Config, Effects, Moment, Note, Pace, Rng, SeededBug, Span,
     checkpoint::LogPosition,
     raft::{Raft, Setup},
     state::{State, founding_entries},
-    store::{ColdRecords, Holder, Keyspace},
+    store::{ColdRecords, Holder, Keyspace, Written},
     view::Restored,
     wal,
 };
@@ -209,6 +208,7 @@ impl Replica {
             first_election: config.advance_first_election.then(|| now + FIRST_ELECTION_WINDOW),
             applied: log_position.index,
             applied_term: log_position.term,
+            paused_entry: None,
             leader: None,
             elected: None,
             publish: Publish::Wanted,
@@ -217,15 +217,16 @@ impl Replica {
             deadlines: None,
             parked: Vec::new(),
             compactions: Vec::new(),
-            compaction_due: now,
-            compaction_left: 0,
-            pacing: Pacing::default(),
+            pace: Pace::default(),
+            written: Written::default(),
+            old_pacer: None,
             is_disk_full: false,
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
             feed: None,
             update: None,
+            previous_update: None,
             is_dirty: true,
             has_jumped: false,
             is_behind: true,
@@ -252,7 +253,7 @@ impl Replica {
         self.state.members.overlooks_promotions = true;
         while self.is_behind {
             self.apply_committed(now, effects);
-            self.count_hot();
+            self.count_written();
             // There are no watchers yet.
             self.changes.clear();
             if let Some(budget) = self.config.memory {
@@ -283,6 +284,7 @@ impl Replica {
         let revision = self.state.store.keyspace().revision();
         self.compactor = Compactor::new(self.config.auto_compaction, now, revision);
         // Counts begin at this start.
+        self.written = Written::default();
         self.state.tally = Arc::default();
         if self.config.bugs.has(SeededBug::AuthNotReplayedEqually) {
             self.state.auth.count_last_change_again();

@@ -1,19 +1,14 @@
-//! When to write a checkpoint of the state, and when the log before it can go.
+//! Writing checkpoints of the state, and when the log before them can go. The pacer says when one is worth its cost.
 //!
 //! There is one at a time: the state is frozen as a view, written and made durable by the driver, and then marked in
 //! the log. Only the mark makes a checkpoint count. The newest two are kept, with the log from the older one on: if
 //! the newest cannot be read, the other one and the log make the same state.
-use super::{Replica, growth::Growth, storage::StorageVersion};
-use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition};
+use super::{Replica, storage::StorageVersion};
+use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition, store::Holder};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
 const KEPT: usize = 2;
-/// The log must grow by the last checkpoint's size divided by this before the next is due: checkpoints stay in
-/// proportion to client writes. Small ones cost little, and tools wait for them: they follow `snapshot_count` alone.
-pub(super) const LOG_SHARE: u64 = 4;
-/// The same during a burst of writes, with which a checkpoint would compete for the disk and the cores.
-const BURST_LOG_SHARE: u64 = 2;
 /// The pause after a failure, in election timeouts; it doubles with each further failure.
 const RETRY_TIMEOUTS: u64 = 5;
 const RETRY_DOUBLINGS_MAX: u32 = 6;
@@ -29,8 +24,6 @@ pub struct Checkpoints {
     taken_at: u64,
     /// Bytes of the log behind the newest that were written before this start.
     read_back: u64,
-    /// The growth of the log, while only a burst of writes delays the next checkpoint.
-    burst: Growth,
     /// Failures since the last success.
     failures: u32,
     /// The newest checkpoint could not be read: write one again, even if no entry was applied since.
@@ -62,6 +55,18 @@ enum Phase {
     },
 }
 
+/// What has accumulated since the newest checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct CheckpointBacklog {
+    /// The size of that checkpoint, in bytes.
+    pub bytes: u64,
+    pub entries: u64,
+    pub log_bytes: u64,
+    pub spills: u32,
+    /// Values still move to that checkpoint.
+    pub is_relocating: bool,
+}
+
 /// Checkpoints and log entries that no start needs any more.
 #[derive(Clone, Copy, Debug)]
 pub struct Forgettable {
@@ -79,7 +84,6 @@ impl Checkpoints {
             bytes: newest.map_or(0, |(_, bytes)| bytes),
             taken_at: 0,
             read_back,
-            burst: Growth::default(),
             failures: 0,
             is_newest_lost: false,
             to_forget: None,
@@ -95,12 +99,11 @@ impl Checkpoints {
         Some(mark)
     }
 
-    /// When the next attempt may begin after a failure, or after a burst.
+    /// When the next attempt may begin after a failure.
     pub fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Resting { until } => Some(until),
-            Phase::Idle => self.burst.due(),
-            Phase::Writing { .. } | Phase::Written { .. } | Phase::Marking { .. } => None,
+            Phase::Idle | Phase::Writing { .. } | Phase::Written { .. } | Phase::Marking { .. } => None,
         }
     }
 
@@ -126,6 +129,14 @@ impl Checkpoints {
         }
     }
 
+    pub fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle)
+    }
+
+    pub fn is_writing(&self) -> bool {
+        matches!(self.phase, Phase::Writing { .. })
+    }
+
     /// The index of the newest checkpoint; 0 if there is none.
     fn newest(&self) -> u64 {
         self.kept.last().copied().unwrap_or(0)
@@ -144,7 +155,7 @@ impl Replica {
         }
         let newest = self.checkpoints.newest();
         let written = self.persist.written();
-        let is_due = self.is_checkpoint_due(now, written);
+        let is_due = self.pace.checkpoint || self.is_old_checkpoint_due(now);
         // While a leader's snapshot is installed, Raft's membership is ahead of the state.
         let is_lost = self.checkpoints.is_newest_lost;
         let may = (self.applied > newest || is_lost) && !self.install.is_restoring();
@@ -161,12 +172,17 @@ impl Replica {
             newest,
             count: self.config.snapshot_count,
         });
-        // Two seeded bugs take the view or the position from the last update, so that they do not match.
-        if let Some(before) = self.update.as_ref().filter(|update| update.raft_status.applied > newest) {
+        // Two seeded bugs take the view or the position from an earlier update, so that they do not match.
+        let updates = self.update.iter().chain(&self.previous_update).map(|update| &**update);
+        let mut earlier =
+            updates.filter(|update| (newest + 1..self.applied).contains(&update.raft_status.applied));
+        if let Some(before) = earlier.next() {
             if self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn) {
                 view = before.view.clone();
             }
-            if self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex) && self.changes.is_empty() {
+            if self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex)
+                && before.view.keyspace.revision() == self.state.revision()
+            {
                 log_position.index = before.raft_status.applied;
                 log_position.term = self.raft.entry_term(log_position.index).unwrap_or(log_position.term);
             }
@@ -176,21 +192,31 @@ impl Replica {
             log_position: Box::new(log_position.clone()),
         });
         self.checkpoints.storage.taken();
-        self.checkpoints.burst = Growth::default();
         self.memory.checkpoint_taken();
         self.checkpoints.phase = Phase::Writing { log_position, taken_at: written };
     }
 
-    /// Whether the log calls for a checkpoint. `written`: as in [`Checkpoints::taken_at`].
-    fn is_checkpoint_due(&mut self, now: Moment, written: u64) -> bool {
+    /// Whether a seeded bug needs the update before the last.
+    pub(super) fn checkpoints_stale_state(&self) -> bool {
+        self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn)
+            || self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex)
+    }
+
+    /// `None` while no checkpoint can begin.
+    pub(super) fn checkpoint_backlog(&self) -> Option<CheckpointBacklog> {
+        let may = self.checkpoints.is_idle() && !self.install.is_restoring() && !self.is_founding;
+        may.then(|| self.since_checkpoint())
+    }
+
+    pub(super) fn since_checkpoint(&self) -> CheckpointBacklog {
         let Checkpoints { bytes, taken_at, read_back, .. } = self.checkpoints;
-        let (entries, log_bytes) = (self.applied - self.checkpoints.newest(), written - taken_at + read_back);
-        let may = entries > self.config.snapshot_count && !self.is_leaving_old_checkpoint();
-        let share = if self.config.checkpoints_await_bursts { BURST_LOG_SHARE } else { LOG_SHARE };
-        let is_small = bytes < self.config.limits.checkpoint_small_bytes as u64;
-        let is_urgent = is_small || log_bytes >= bytes / share || self.needs_checkpoint(entries);
-        let waits = may && !is_urgent && log_bytes >= bytes / LOG_SHARE;
-        self.checkpoints.burst.has_slowed(now, waits.then_some(log_bytes), &self.config) || may && is_urgent
+        CheckpointBacklog {
+            bytes,
+            entries: self.applied - self.checkpoints.newest(),
+            log_bytes: self.persist.written() - taken_at + read_back,
+            spills: self.memory.spills,
+            is_relocating: self.state.store.is_relocating(Holder::Checkpoint),
+        }
     }
 
     /// The driver has written the checkpoint, and it is durable. Returns whether it is of the present state's past.
@@ -275,7 +301,7 @@ impl Replica {
 
 crate::saved::saved!(struct Checkpoints {
     phase, kept, bytes, taken_at, read_back, failures, is_newest_lost, to_forget, storage
-} since 4 { burst });
+});
 crate::saved::saved!(enum Phase {
     0 Idle {}
     1 Resting { until: until }

@@ -105,6 +105,7 @@ impl Replica {
         let tally = self.state.tally.clone();
         self.state = State::from_view(&self.config, view);
         self.state.tally = tally;
+        self.paused_entry = None;
         let revision = self.state.store.keyspace().revision();
         if !self.config.bugs.has(SeededBug::SnapshotIndexOverwritten) {
             self.applied = index;

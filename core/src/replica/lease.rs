@@ -7,8 +7,9 @@ use super::{Replica, proposals::Waiter, reads::Reader};
 use crate::{
     ClientError, Moment, Note, Reply, SeededBug, Ticket,
     lease::{Deadlines, Lease},
+    state::revoked_lease,
 };
-use alloc::{boxed::Box, vec, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, vec, vec::Vec};
 use detcd_proto::etcdserverpb::{
     InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseTimeToLiveResponse,
@@ -65,15 +66,40 @@ impl Replica {
         if let Some(deadlines) = &mut self.deadlines {
             deadlines.remove(id);
         }
-        let (gone, rest): (Vec<Parked>, Vec<Parked>) =
-            core::mem::take(&mut self.parked).into_iter().partition(|parked| parked.lease == id);
-        self.parked = rest;
+        let gone: Vec<Parked> = self.parked.extract_if(.., |parked| parked.lease == id).collect();
         for parked in gone {
             self.reply_keep_alive(parked.ticket, id, 0);
         }
     }
 
-    /// Called when a quorum has confirmed this leader, with a state at least as new as that.
+    /// Answers confirmed renewals while the entries up to their read index are still being applied, which can take longer
+    /// than a lease lives. The result is the one that they would get afterwards: only a revocation among those entries
+    /// changes it. Lease checkpoints among them are this leader's own, and `renew` knows of these.
+    pub(super) fn renew_ahead_of_apply(&mut self, now: Moment) {
+        let Some(index) = self.reads.unscreened_index() else { return };
+        if self.deadlines.is_none() || self.config.bugs.has(SeededBug::RenewalWaitsForApply) {
+            return;
+        }
+        let mut revoked = BTreeSet::new();
+        for index in self.applied + 1..=index {
+            // The log may have dropped the entry that is being applied.
+            let paused = self.paused_entry.as_ref().filter(|paused| paused.index == index);
+            let Some(entry) = paused.or_else(|| self.raft.entry(index)) else { return };
+            revoked.extend(entry.data.as_deref().and_then(revoked_lease));
+        }
+        if self.config.bugs.has(SeededBug::RenewalOvertakesRevocation) {
+            revoked.clear();
+        }
+        // A lease that does not exist may be granted by one of the entries.
+        let leases = &self.state.leases;
+        for (ticket, lease) in
+            self.reads.take_renewals(|lease| leases.exists(lease) && !revoked.contains(&lease))
+        {
+            self.renew(now, ticket, lease);
+        }
+    }
+
+    /// Called when a quorum has confirmed this leader, and the lease is at least as new as that.
     pub(super) fn renew(&mut self, now: Moment, ticket: Ticket, id: i64) {
         let Some(deadlines) = &mut self.deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
@@ -147,7 +173,7 @@ impl Replica {
         let Some(deadlines) = &self.deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
         };
-        let header = Some(self.config.header(self.state.store.keyspace().revision(), self.raft.term()));
+        let header = Some(self.config.header(self.state.revision(), self.raft.term()));
         let response = match self.state.leases.get(id) {
             None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() },
             Some(lease) => LeaseTimeToLiveResponse {
@@ -163,7 +189,7 @@ impl Replica {
 
     pub(super) fn reply_leases(&mut self, ticket: Ticket) {
         let outcome = match &self.deadlines {
-            Some(deadlines) => Ok(Reply::Leases(deadlines.by_end())),
+            Some(deadlines) => Ok(Reply::Leases(deadlines.ends())),
             None => Err(ClientError::NotPrimary),
         };
         self.reply(ticket, outcome);
@@ -204,7 +230,7 @@ impl Replica {
     }
 
     fn reply_keep_alive(&mut self, ticket: Ticket, id: i64, ttl: i64) {
-        let header = Some(self.config.header(self.state.store.keyspace().revision(), self.raft.term()));
+        let header = Some(self.config.header(self.state.revision(), self.raft.term()));
         self.reply(ticket, Ok(Reply::KeepAlive(LeaseKeepAliveResponse { header, id, ttl })));
     }
 }

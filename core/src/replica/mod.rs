@@ -12,7 +12,8 @@
 //! | membership changes, learner promotion | `members`; taking effect: `raft::conf_change`, `state::members` |
 //! | quota warnings and clearing NOSPACE | `space`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
-//! | removing compacted records | `upkeep` |
+//! | removing compacted records | `upkeep`; when and how much: `crate::pacer` |
+//! | replaying recordings of layouts 1 to 4 | `old_pacer` |
 //! | moving values to files, NOSPACE for lack of memory | `memory` |
 //! | writing checkpoints and shortening the log | `checkpoints`, `persist` |
 //! | taking over a leader's snapshot | `install` |
@@ -25,12 +26,12 @@ mod changes;
 mod checkpoints;
 mod compactor;
 mod force;
-mod growth;
 mod ids;
 mod install;
 mod lease;
 mod members;
 mod memory;
+mod old_pacer;
 mod persist;
 mod proposals;
 mod propose;
@@ -45,29 +46,32 @@ mod upkeep;
 
 pub use crate::view::Restored;
 use crate::{
-    Config, Effects, Input, MemberId, Moment, Note, Outcome, RaftStatus, SeededBug, Span, StateUpdate,
+    Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, SeededBug, Span, StateUpdate,
     Ticket, View,
     checkpoint::LogPosition,
     lease::Deadlines,
     raft::{Raft, trace::Step},
     state::{State, Tally},
-    store::Change,
+    store::{Change, Written},
     wal::LearnerLimit,
 };
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 pub use boot::Recovered;
+pub(crate) use checkpoints::CheckpointBacklog;
 use checkpoints::Checkpoints;
 use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
 use ids::Ids;
 use install::Install;
 use memory::Memory;
+use old_pacer::OldPacer;
+pub(crate) use old_pacer::limits_of_layout;
 use persist::{Persist, Purpose};
 use proposals::Proposals;
 use publish::Publish;
 use reads::Reads;
 use space::Space;
-use upkeep::Pacing;
+pub(crate) use upkeep::Backlog;
 
 #[derive(Clone, Debug)]
 pub struct Replica {
@@ -95,6 +99,8 @@ pub struct Replica {
     first_election: Option<Moment>,
     applied: u64,
     applied_term: u64,
+    /// The entry after `applied`, while it is partly applied.
+    paused_entry: Option<Entry>,
     /// The leader and its term when `notice_leader` last looked.
     leader: Option<(MemberId, u64)>,
     /// When this member last became the leader.
@@ -108,11 +114,12 @@ pub struct Replica {
     parked: Vec<lease::Parked>,
     /// Clients that wait for a physical compaction, with its bound.
     compactions: Vec<(i64, Ticket, Outcome)>,
-    /// When the next batch of a compaction may begin.
-    compaction_due: Moment,
-    /// Records that a compaction may visit before that.
-    compaction_left: usize,
-    pacing: Pacing,
+    /// The background work of this turn.
+    pace: Pace,
+    /// The writes of the last turn.
+    written: Written,
+    /// Only in the replay of a recording of layouts 1 to 4, whose inputs have no [`Pace`].
+    old_pacer: Option<Box<OldPacer>>,
 
     /// The disk has no space for the log.
     is_disk_full: bool,
@@ -124,6 +131,8 @@ pub struct Replica {
     /// The entries that were applied in this turn, if something reads them.
     feed: Option<Vec<Entry>>,
     update: Option<Arc<StateUpdate>>,
+    /// Only for seeded bugs: the update before the last.
+    previous_update: Option<Arc<StateUpdate>>,
     /// The next state update differs from the last.
     is_dirty: bool,
     /// Between the last state update and the next, the state was replaced.
@@ -145,6 +154,7 @@ impl Replica {
         inputs: impl Iterator<Item = Input>,
         effects: &mut Effects,
     ) -> Option<Moment> {
+        self.pace = Pace::default();
         self.propose_held(now);
         for input in inputs {
             self.deliver(now, input);
@@ -221,6 +231,7 @@ impl Replica {
                 self.checkpoint_arrived(now, from, message, draft);
             }
             Input::CheckpointStaged { draft, restored } => self.checkpoint_staged(now, draft, restored),
+            Input::Pace(pace) => self.pace = pace,
         }
     }
 
@@ -264,7 +275,7 @@ impl Replica {
             // join them.
             let begins_round = self.reads.wants_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
             wake_at(begins_round.then_some(now));
-            wake_at(self.upkeep_due(now));
+            wake_at(self.old_pacer_due(now));
             wake_at(self.memory.due());
             wake_at(self.leader_doubt_due());
         }
@@ -313,6 +324,11 @@ impl Replica {
     /// Index and term of the last entry applied.
     pub fn applied(&self) -> (u64, u64) {
         (self.applied, self.applied_term)
+    }
+
+    /// Whether an entry is partly applied. Such a replica cannot be saved.
+    pub fn is_mid_entry(&self) -> bool {
+        self.paused_entry.is_some()
     }
 
     /// The state that this member shows to its clients now.

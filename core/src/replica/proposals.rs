@@ -55,6 +55,10 @@ impl Proposals {
         self.waiting.len()
     }
 
+    pub fn is_awaited(&self, id: u64) -> bool {
+        self.waiting.contains_key(&id)
+    }
+
     pub fn wait(&mut self, id: u64, waiter: Waiter, now: Moment) {
         self.waiting.insert(id, Waiting { waiter, since: now, is_unsent: false });
         self.arrivals.push_back((now, id));

@@ -48,6 +48,8 @@ struct Round {
 struct Confirmed {
     index: u64,
     readers: VecDeque<Waiting>,
+    /// The renewals that need not wait for `index` were taken out.
+    is_screened: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -96,7 +98,7 @@ impl Reads {
     /// A quorum confirmed the leader at this index. Answers to older rounds are ignored.
     pub fn confirm(&mut self, ctx: u64, index: u64) {
         if let Some(round) = self.round.take_if(|round| round.contexts.contains(&ctx)) {
-            self.confirmed.push_back(Confirmed { index, readers: round.readers });
+            self.confirmed.push_back(Confirmed { index, readers: round.readers, is_screened: false });
         }
     }
 
@@ -114,6 +116,34 @@ impl Reads {
             !confirmed.readers.is_empty()
         });
         self.waiting -= out.len() - before;
+    }
+
+    /// The highest index of the confirmed rounds that [`Reads::take_renewals`] has not seen.
+    pub fn unscreened_index(&self) -> Option<u64> {
+        self.confirmed
+            .iter()
+            .filter(|confirmed| !confirmed.is_screened)
+            .map(|confirmed| confirmed.index)
+            .max()
+    }
+
+    /// Removes the confirmed renewals whose lease is `unaffected`. Looks at each round once: there can be thousands of
+    /// turns before its index is applied.
+    pub fn take_renewals(&mut self, unaffected: impl Fn(i64) -> bool) -> Vec<(Ticket, i64)> {
+        let mut renewals = Vec::new();
+        for confirmed in self.confirmed.iter_mut().filter(|confirmed| !confirmed.is_screened) {
+            confirmed.is_screened = true;
+            confirmed.readers.retain(|waiting| match waiting.reader {
+                Reader::KeepAlive { ticket, lease } if unaffected(lease) => {
+                    renewals.push((ticket, lease));
+                    false
+                }
+                Reader::KeepAlive { .. } | Reader::Point(_) | Reader::TimeToLive { .. } => true,
+            });
+        }
+        self.confirmed.retain(|confirmed| !confirmed.readers.is_empty());
+        self.waiting -= renewals.len();
+        renewals
     }
 
     /// The leader that the round in flight went to leads no longer.
@@ -171,7 +201,7 @@ crate::saved::saved!(enum Reader {
 });
 crate::saved::saved!(struct Waiting { reader, since });
 crate::saved::saved!(struct Round { contexts, asked, readers });
-crate::saved::saved!(struct Confirmed { index, readers });
+crate::saved::saved!(struct Confirmed { index, readers } since 5 { is_screened });
 crate::saved::saved!(struct Reads { arrived, round, confirmed, waiting });
 
 #[cfg(test)]

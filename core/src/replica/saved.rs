@@ -1,11 +1,12 @@
 //! See [`crate::saved`]: a member between two turns.
-use super::{Replica, memory::Memory, upkeep::Pacing};
+use super::{OldPacer, Replica, memory::Memory};
 use crate::{
-    RaftStatus, Reply, StateUpdate, Ticket,
+    Pace, RaftStatus, Reply, StateUpdate, Ticket,
     raft::Status,
     saved::{Damaged, Reader, Saved, Writer},
+    store::Written,
 };
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use detcd_proto::{etcdserverpb::CompactionResponse, raftpb::Entry};
 
 impl Saved for Replica {
@@ -38,15 +39,19 @@ impl Saved for Replica {
             deadlines,
             parked,
             compactions,
-            compaction_due,
-            compaction_left,
-            pacing,
+            old_pacer,
             is_disk_full,
             // These fields are empty at the end of every turn.
             changes: _,
             replies: _,
             notes: _,
             feed: _,
+            // No turn reads what the last turn left in these.
+            pace: _,
+            written: _,
+            // See `is_mid_entry`.
+            paused_entry: _,
+            previous_update: _,
             update,
             is_dirty,
             has_jumped,
@@ -83,28 +88,27 @@ impl Saved for Replica {
             _ => unreachable!("only compactions that were applied wait for their records to go"),
         });
         to.field("compactions", &compactions.collect::<Vec<_>>());
-        to.field("compaction_due", compaction_due);
         to.field("is_disk_full", is_disk_full);
         to.field("is_dirty", is_dirty);
         to.field("has_jumped", has_jumped);
         to.field("is_behind", is_behind);
         to.field("is_halted", is_halted);
         to.field("is_replaying", is_replaying);
-        to.field("compaction_left", compaction_left);
         update.as_ref().map(|update| update.raft_status).save(to);
         to.field("first_election", first_election);
         to.field("memory", memory);
-        to.field("pacing", pacing);
+        to.field("old_pacer", old_pacer);
     }
 
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+        let mut old = OldPacer::default();
         let mut replica = Replica {
             config: Saved::load(from)?,
-            raft: Saved::load(from)?,
+            raft: from.after(4..=4, &mut old.awaits_bursts)?,
             state: Saved::load(from)?,
             persist: Saved::load(from)?,
             checkpoints: Saved::load(from)?,
-            install: Saved::load(from)?,
+            install: from.after(4..=4, &mut old.log_growth)?,
             space: Saved::load(from)?,
             memory: Memory::default(),
             compactor: Saved::load(from)?,
@@ -129,15 +133,17 @@ impl Saved for Replica {
                 .into_iter()
                 .map(|(bound, ticket, response)| (bound, ticket, Ok(Reply::Compaction(response))))
                 .collect(),
-            compaction_due: Saved::load(from)?,
-            is_disk_full: Saved::load(from)?,
+            is_disk_full: from.after(1..=4, &mut old.compaction_due)?,
             is_dirty: Saved::load(from)?,
             has_jumped: Saved::load(from)?,
             is_behind: Saved::load(from)?,
             is_halted: Saved::load(from)?,
             is_replaying: Saved::load(from)?,
-            compaction_left: from.since(2)?,
-            pacing: Pacing::default(),
+            pace: Pace::default(),
+            written: Written::default(),
+            old_pacer: None,
+            paused_entry: None,
+            previous_update: None,
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
@@ -145,13 +151,17 @@ impl Saved for Replica {
             update: None,
         };
         // The next turn publishes if its status differs from the last one that was published.
-        if let Some(raft_status) = Option::<RaftStatus>::load(from)? {
+        if let Some(raft_status) = from.after::<_, Option<RaftStatus>>(2..=4, &mut old.compaction_left)? {
             let now = StateUpdate::clone(&replica.update());
             replica.update = Some(Arc::new(StateUpdate { raft_status, ..now }));
         }
         replica.first_election = from.since(2)?;
-        replica.memory = from.since(3)?;
-        replica.pacing = from.since(3)?;
+        if from.layout() >= 5 {
+            (replica.memory, replica.old_pacer) = (Saved::load(from)?, Saved::load(from)?);
+        } else {
+            (replica.memory, old.slices) = (old.load_memory(from)?, from.since(3)?);
+            replica.old_pacer = Some(Box::new(old));
+        }
         Ok(replica)
     }
 }

@@ -9,8 +9,8 @@ impl Replica {
         if !self.is_founding {
             self.propose_queued(now);
             self.raft.settle(now);
-            self.apply_ready(now, effects);
-            self.answer_ready(now);
+            let is_sliced = self.apply_ready(now, effects);
+            self.answer_ready(now, is_sliced);
             self.persist(now, effects);
             self.send(effects);
             self.check();
@@ -26,21 +26,26 @@ impl Replica {
         self.start_read_round(now);
     }
 
-    /// The state follows the log: first a snapshot that has replaced the log, then the committed entries behind it.
-    fn apply_ready(&mut self, now: Moment, effects: &mut Effects) {
+    /// The state follows the log: first a snapshot that has replaced the log, then the committed entries after it.
+    /// Returns whether entries are left for the next turn's slice.
+    fn apply_ready(&mut self, now: Moment, effects: &mut Effects) -> bool {
         self.replace_state(effects);
-        self.apply_committed(now, effects);
+        self.apply_committed(now, effects)
     }
 
     /// Reads are answered from a state that has all committed entries of this turn, and only for the leader that
     /// confirmed them.
-    fn answer_ready(&mut self, now: Moment) {
+    fn answer_ready(&mut self, now: Moment, is_sliced: bool) {
         self.notice_leader(now);
         self.notice_failed_transfer();
         self.confirm_reads();
         self.reply_to_reads(now);
-        self.continue_upkeep(now);
-        self.check_memory(now);
+        if is_sliced {
+            self.renew_ahead_of_apply(now);
+        }
+        let written = self.count_written();
+        self.continue_upkeep(now, written);
+        self.check_memory(now, written);
         self.check_space(now);
     }
 
@@ -49,7 +54,6 @@ impl Replica {
     fn persist(&mut self, now: Moment, effects: &mut Effects) {
         self.forget(effects);
         self.write(effects);
-        // Behind the write: how much the log has grown decides whether a checkpoint is due.
         self.take_checkpoint(now, effects);
         self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
         if let Some(budget) = self.config.memory {
@@ -153,7 +157,10 @@ impl Replica {
             log_position: self.log_position(),
             tally: self.state.tally.clone(),
         });
-        self.update = Some(update.clone());
+        let previous = self.update.replace(update.clone());
+        if self.checkpoints_stale_state() {
+            self.previous_update = previous;
+        }
         effects.push(Effect::Publish(update));
     }
 

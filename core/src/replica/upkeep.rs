@@ -1,98 +1,79 @@
-//! Work behind the writes: removing what compactions have made unreadable, and moving values to files.
+//! Background work: removing what compactions have made unreadable, and moving values to files.
 //!
-//! Each turn does a small slice, so that requests have their turn in between. A turn can apply a thousand writes, so a
-//! slice of a fixed size would let a backlog grow with the number of writers. So each write also earns a share of the
-//! work that is more than itself ([`Limits::upkeep`](crate::Limits)). A walk over the records then ends before the writes
-//! have added as many again, and what waits is bounded by what clients can read.
-use super::Replica;
-use crate::{Moment, SeededBug, store::Holder};
+//! The replica does as much as the turn's [`Pace`](crate::Pace) says, and reports what is left as a [`Backlog`].
+use super::{CheckpointBacklog, Replica};
+use crate::{
+    Moment,
+    store::{Holder, Keyspace, Written},
+};
 
-/// Slices in a row would keep a core busy that the requests need. So they pause while clients write.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Pacing {
-    next_slice: Moment,
-    /// Until then, clients count as writing.
-    busy_until: Moment,
+/// The facts from which the pacer decides.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog<'a> {
+    pub keyspace: &'a Keyspace,
+    /// The writes of the last turn.
+    pub written: Written,
+    pub is_compacting: bool,
+    /// The file to which values are moving.
+    pub relocating: Option<Holder>,
+    /// `None` while no checkpoint can begin.
+    pub checkpoint: Option<CheckpointBacklog>,
+    /// The size of the records that no file has, in bytes. `None` while no spill file can begin.
+    pub hot_bytes: Option<u64>,
+    pub is_over_hot_budget: bool,
 }
 
 impl Replica {
-    /// Does the work that the writes of this turn have earned, and a slice if one is due.
-    pub(super) fn continue_upkeep(&mut self, now: Moment) {
-        let pause = self.config.upkeep_pause;
-        if !self.changes.is_empty() {
-            self.pacing.busy_until = now + pause.times(2);
-        }
-        let has_slice = self.pacing.next_slice <= now;
-        if has_slice && now < self.pacing.busy_until {
-            self.pacing.next_slice = now + pause;
-        }
-        self.continue_compaction(now, has_slice);
-        self.continue_relocation(has_slice);
-    }
-
-    /// Removes a slice of the records that compactions have made unreadable, and answers clients that wait for the end.
-    fn continue_compaction(&mut self, now: Moment, has_slice: bool) {
-        if self.state.store.is_compacting() {
-            self.compact_slice(now, has_slice);
-        }
-        let done = self.state.store.compacted_physically();
-        let mut at = 0;
-        while let Some((bound, ..)) = self.compactions.get(at) {
-            if *bound <= done {
-                let (_, ticket, outcome) = self.compactions.remove(at);
-                self.reply(ticket, outcome);
-            } else {
-                at += 1;
-            }
+    pub(crate) fn backlog(&self) -> Backlog<'_> {
+        let store = &self.state.store;
+        Backlog {
+            keyspace: store.keyspace(),
+            written: self.written,
+            is_compacting: store.is_compacting() && !self.is_founding,
+            relocating: self.relocating(),
+            checkpoint: self.checkpoint_backlog(),
+            hot_bytes: self.spillable_bytes(),
+            is_over_hot_budget: self.is_over_hot_budget(),
         }
     }
 
-    fn work_per_write(&self) -> usize {
-        if self.config.bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { self.config.limits.upkeep }
+    pub(super) fn continue_upkeep(&mut self, now: Moment, written: Written) {
+        if self.old_pacer.is_some() {
+            self.old_upkeep(now, written);
+        } else {
+            let visits = self.pace.compaction_visits;
+            self.compact(visits, visits);
+            self.continue_relocation(self.pace.relocation_visits, written);
+        }
+        self.reply_to_compactions();
     }
 
-    fn compact_slice(&mut self, now: Moment, has_slice: bool) {
-        let limits = self.config.limits;
-        if self.compaction_left == 0 && self.compaction_due <= now {
-            self.compaction_left = self.config.compaction_batch;
-            self.compaction_due = now + self.config.compaction_pause;
-        }
-        // Neither the batch nor the pause lets writers outrun a compaction.
-        let written: usize = self.changes.iter().map(|change| change.record.visits()).sum();
-        let earned = written.saturating_mul(self.work_per_write());
-        self.compaction_left = self.compaction_left.saturating_add(earned);
-        let mut slice =
-            self.compaction_left.min(earned.max(if has_slice { limits.compaction_slice } else { 0 }));
-        if slice == 0 {
+    /// Removes a slice of the records that compactions have made unreadable. If a walk ends before `visits` are used, the
+    /// next walk gets at most `carried` of the rest.
+    pub(super) fn compact(&mut self, mut visits: usize, carried: usize) {
+        let store = &mut self.state.store;
+        if visits == 0 || !store.is_compacting() {
             return;
         }
-        self.compaction_left -= slice;
-        // Reads do not see what a slice removes. Publishing each would only make the next one copy what it touches.
-        let records = self.state.store.keyspace().records();
-        while slice > 0 && self.state.store.is_compacting() {
-            // Visits that writes have earned are never lost: the next compaction gets the rest.
-            slice = self.state.store.compact_jointly(slice, limits.compactions_joined).min(earned);
+        let records = store.keyspace().records();
+        while visits > 0 && store.is_compacting() {
+            visits = store.compact_jointly(visits, self.config.limits.compactions_joined).min(carried);
         }
-        let is_done = !self.state.store.is_compacting();
-        if is_done {
-            self.compaction_left = 0;
-        }
+        let (is_done, removed) = (!store.is_compacting(), records - store.keyspace().records());
+        // Reads do not see what a slice removes. Publishing each slice would only make the next copy what it touches.
         self.is_dirty |= is_done;
-        let removed = records - self.state.store.keyspace().records();
         let tally = self.state.tally_mut();
         tally.compactions += u64::from(is_done);
         tally.compacted_records += removed as u64;
     }
 
-    /// When the next slice of a compaction or a relocation is due.
-    pub(super) fn upkeep_due(&self, now: Moment) -> Option<Moment> {
-        let (store, now) = (&self.state.store, now.max(self.pacing.next_slice));
-        let is_relocating = store.is_relocating(Holder::Checkpoint) || store.is_relocating(Holder::Spill);
-        if is_relocating || store.is_compacting() && self.compaction_left > 0 {
-            return Some(now);
+    /// Answers the clients that wait for a physical compaction, once a view can show it.
+    fn reply_to_compactions(&mut self) {
+        if self.compactions.is_empty() || self.is_mid_entry() {
+            return;
         }
-        store.is_compacting().then_some(self.compaction_due.max(now))
+        let done = self.state.store.compacted_physically();
+        let ended = self.compactions.extract_if(.., |(bound, ..)| *bound <= done);
+        self.replies.extend(ended.map(|(_, ticket, outcome)| (ticket, outcome)));
     }
 }
-
-crate::saved::saved!(struct Pacing { next_slice, busy_until });

@@ -126,11 +126,19 @@ fn save_tokens(change: &TokenChange, to: &mut Writer<'_>) {
 }
 
 fn save_outcome(outcome: &Outcome, to: &mut Writer<'_>) {
-    let reply = match outcome {
-        Ok(reply) => reply,
-        Err(error) => return to.bytes(error.message().as_bytes()),
-    };
+    match outcome {
+        Ok(reply) => save_reply(reply, to),
+        Err(error) => to.bytes(error.message().as_bytes()),
+    }
+}
+
+fn save_reply(reply: &Reply, to: &mut Writer<'_>) {
     match reply {
+        // Evaluating the reads here would put them back on the consensus thread.
+        Reply::Deferred(deferred) => {
+            save_reply(&deferred.reply, to);
+            deferred.reads.len().save(to);
+        }
         Reply::Put(response) => to.message(response, &PUT_RESPONSE),
         Reply::DeleteRange(response) => to.message(response, &DELETE_RESPONSE),
         Reply::Txn(response) => to.message(response, &TXN_RESPONSE),
@@ -159,7 +167,7 @@ fn save_outcome(outcome: &Outcome, to: &mut Writer<'_>) {
         Reply::RoleDelete(response) => to.message(response, &NOTHING),
         Reply::RoleGrantPermission(response) => to.message(response, &NOTHING),
         Reply::RoleRevokePermission(response) => to.message(response, &NOTHING),
-        Reply::Leases(leases) => leases.save(to),
+        Reply::Leases(leases) => leases.by_expiry().save(to),
         Reply::ReadPoint => to.byte(1),
         Reply::Done => to.byte(2),
     }

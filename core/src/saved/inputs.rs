@@ -1,7 +1,7 @@
 //! The inputs of a turn.
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
-    Input, MemberChange, Order, Shipment,
+    Input, MemberChange, Order, Pace, Shipment,
     store::ColdRecords,
     view::{Restored, View},
 };
@@ -21,6 +21,7 @@ saved!(enum MemberChange {
     2 Update { id: id, peer_urls: peer_urls }
     3 Promote { 0: id }
 });
+saved!(struct Pace { compaction_visits, relocation_visits, checkpoint, spill });
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct Restored { view, log_position, bytes });
 
@@ -126,6 +127,10 @@ impl Saved for Input {
                 kind(18);
                 is_tight.save(to);
             }
+            Input::Pace(pace) => {
+                kind(19);
+                pace.save(to);
+            }
         }
     }
 
@@ -172,6 +177,7 @@ impl Saved for Input {
             },
             17 => Input::Spilled { cold: load_cold(from)? },
             18 => Input::MemoryTight { is_tight: Saved::load(from)? },
+            19 => Input::Pace(Saved::load(from)?),
             _ => return Err(Damaged),
         })
     }

@@ -20,14 +20,14 @@ pub use sizes::{Sizes, sizes_of};
 
 use crate::varint;
 use alloc::vec::Vec;
-use core::fmt;
+use core::{fmt, ops::RangeInclusive};
 use hidden::Schema;
 
 /// The number of this layout. It grows with every release that changes a saved type.
 ///
 /// Recordings of every released layout are replayed. So a field that is added names the layout that it came with, and has
 /// its default in older ones. That default must keep the decisions of the version that recorded.
-pub const LAYOUT: u32 = 4;
+pub const LAYOUT: u32 = 5;
 
 /// A type that is saved as a part of the core's state.
 pub trait Saved: Sized {
@@ -202,6 +202,22 @@ impl<'a> Reader<'a> {
     /// A field that came with this layout; its default if the bytes are older.
     pub fn since<T: Saved + Default>(&mut self, layout: u32) -> Result<T, Damaged> {
         if self.layout < layout { Ok(T::default()) } else { T::load(self) }
+    }
+
+    /// A field that follows one which only these layouts had. That one goes into `gone`.
+    pub fn after<G: Saved, T: Saved>(
+        &mut self,
+        layouts: RangeInclusive<u32>,
+        gone: &mut G,
+    ) -> Result<T, Damaged> {
+        if layouts.contains(&self.layout) {
+            *gone = G::load(self)?;
+        }
+        T::load(self)
+    }
+
+    pub fn layout(&self) -> u32 {
+        self.layout
     }
 
     pub fn is_at_end(&self) -> bool {

@@ -2,6 +2,7 @@
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
     ClusterId, Config, Limits, Member, MemberId, Moment, Retention, Rng, SeededBug, SeededBugs, Span, Ticket,
+    replica::limits_of_layout,
     version::Version,
     view::{LogPosition, RaftStatus},
     wal::SegmentName,
@@ -32,39 +33,26 @@ saved!(struct Config {
     max_apply_bytes, watch_progress_interval, watch_slice_changes, watch_replies_max, watch_fragment_bytes,
     initial_corrupt_check, corrupt_check_interval, compact_hash_check_interval, downgrade_check_interval,
     compaction_batch, compaction_pause, relocation_batch, slow_apply, limits, bugs
-} since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads }
-since 4 { checkpoints_await_bursts });
+} since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads });
 
-/// Limits are saved by name, so that a new limit changes no layout.
+/// Limits are saved by name and in full, so that a new limit, a new default or a removed limit changes no layout.
 impl Saved for Limits {
     fn save(&self, to: &mut Writer<'_>) {
-        let changed: Vec<(String, usize)> =
-            self.changed().map(|(limit, value)| (String::from(limit.name), value)).collect();
-        changed.save(to);
+        let mut limits = *self;
+        to.number(Limits::ALL.len() as u64);
+        for limit in Limits::ALL {
+            to.bytes(limit.name.as_bytes());
+            (limit.of)(&mut limits).save(to);
+        }
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        let mut limits = Limits::of_layout(from.layout);
+        let mut limits = limits_of_layout(from.layout);
         for (name, value) in Vec::<(String, usize)>::load(from)? {
-            let limit = Limits::ALL.iter().find(|limit| limit.name == name).ok_or(Damaged)?;
-            *(limit.of)(&mut limits) = value;
+            if let Some(limit) = Limits::ALL.iter().find(|limit| limit.name == name) {
+                *(limit.of)(&mut limits) = value;
+            }
         }
         Ok(limits)
-    }
-}
-
-impl Limits {
-    /// The defaults of the versions that recorded in this layout. Limits that they did not have keep their decisions.
-    fn of_layout(layout: u32) -> Limits {
-        if layout >= 2 {
-            return Limits::default();
-        }
-        Limits {
-            compaction_slice: usize::MAX,
-            compactions_joined: 1,
-            upkeep: 0,
-            checkpoint_small_bytes: 0,
-            ..Limits::default()
-        }
     }
 }
 

@@ -1,10 +1,8 @@
-//! Leases as the log grants and revokes them. Expiry is the leader's: see [`lease`](crate::lease).
+//! Leases as the log grants and checkpoints them. Expiry is the leader's: see [`lease`](crate::lease).
 use super::State;
-use crate::{ClientError, store::Change};
+use crate::ClientError;
 use alloc::vec::Vec;
-use detcd_proto::etcdserverpb::{
-    LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeResponse,
-};
+use detcd_proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse};
 
 /// The longest lease that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -31,20 +29,5 @@ impl State {
             self.leases.checkpoint(checkpoint.id, checkpoint.remaining_ttl);
         }
         request.checkpoints.iter().map(|checkpoint| checkpoint.id).collect()
-    }
-
-    /// Deletes all keys of the lease in one revision, then the lease.
-    pub(super) fn revoke(
-        &mut self,
-        id: i64,
-        changes: &mut Vec<Change>,
-    ) -> Result<LeaseRevokeResponse, ClientError> {
-        let lease = self.leases.revoke(id).ok_or(ClientError::LeaseNotFound)?;
-        let mut write = self.store.begin();
-        for key in lease.keys() {
-            write.delete(key);
-        }
-        changes.extend(write.finish());
-        Ok(LeaseRevokeResponse { header: self.header() })
     }
 }

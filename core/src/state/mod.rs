@@ -5,13 +5,14 @@
 //! client's permission. A write that exceeds the quota is still applied; then its client gets the error, and the
 //! member raises the alarm.
 //!
-//! `v2` has the requests of members up to etcd 3.5, `unknown` those of later versions.
+//! `jobs` applies the entries that can take several turns. `v2` has the requests of members up to etcd 3.5, `unknown` those of later versions.
 mod alarms;
 mod founding;
+mod jobs;
 mod leases;
-mod likely_key;
 pub mod member_json;
 mod members;
+mod peek;
 pub mod tally;
 mod unknown;
 mod users;
@@ -19,21 +20,28 @@ mod v2;
 
 pub use alarms::{AlarmChange, Alarms};
 pub use founding::founding_entries;
+pub(crate) use jobs::Budget;
 pub use members::{Members, shares_url};
+pub(crate) use peek::revoked_lease;
 pub use tally::Tally;
 pub use v2::published as v2_published;
 
-use likely_key::likely_key;
+use jobs::Paused;
+use peek::likely_key;
+use tally::Begun;
 use unknown::Content;
 
 use crate::{
-    ClientError, Config, MemberId, Outcome, Reply, SeededBug, View,
+    ClientError, Config, MemberId, Outcome, Reply, View,
     auth::{self, Principal, TokenChange, bcrypt::Origin},
-    command, lease, quota,
+    command,
+    deferred::Reads,
+    lease, quota,
     store::{Change, Store, tree::FETCHED_TOGETHER},
     version::{SERVER, Version},
 };
 use alloc::{
+    boxed::Box,
     format,
     string::{String, ToString},
     sync::Arc,
@@ -41,9 +49,7 @@ use alloc::{
 };
 use detcd_proto::{
     Message,
-    etcdserverpb::{
-        AlarmType, CompactionRequest, InternalRaftRequest, PutRequest, Request, ResponseHeader, TxnRequest,
-    },
+    etcdserverpb::{AlarmType, CompactionRequest, InternalRaftRequest, PutRequest, Request, ResponseHeader},
     membershippb::ClusterMemberAttrSetRequest,
     raftpb::{ConfChange, Entry, EntryType},
 };
@@ -61,6 +67,8 @@ pub struct State {
     pub tally: Arc<Tally>,
     quota_bytes: i64,
     lease_ttl_min: i64,
+    /// The entry that is partly applied.
+    paused: Option<Box<Paused>>,
 }
 
 /// The result of one entry.
@@ -117,6 +125,7 @@ impl State {
             tally: Arc::default(),
             quota_bytes: config.quota_backend_bytes,
             lease_ttl_min: config.lease_ttl_secs_min(),
+            paused: None,
         }
     }
 
@@ -148,10 +157,12 @@ impl State {
         Arc::make_mut(&mut self.tally)
     }
 
+    /// The state after the last complete entry.
     pub fn view(&self) -> View {
+        let (keyspace, leases) = self.complete();
         View {
-            keyspace: self.store.keyspace().clone(),
-            leases: self.leases.clone(),
+            keyspace: keyspace.clone(),
+            leases: leases.clone(),
             auth: self.auth.clone(),
             members: self.members.shared(),
             removed: self.members.removed(),
@@ -161,11 +172,28 @@ impl State {
         }
     }
 
-    /// Applies one committed entry and appends its events to `changes`.
+    /// Applies one committed entry in one piece, its reads included, and appends its events to `changes`.
     pub fn apply(&mut self, entry: &Entry, changes: &mut Vec<Change>) -> Applied {
+        let applied = self.apply_within(entry, changes, &mut Budget::new(usize::MAX), &|_| true);
+        let applied = applied.expect("the budget covers every key");
+        Applied { outcome: applied.outcome.map(Reply::complete), ..applied }
+    }
+
+    /// Applies one committed entry as far as the budget goes. After `None`, call this again with the same entry.
+    /// `is_awaited` tells by the id of a proposal whether its response is needed.
+    pub(crate) fn apply_within(
+        &mut self,
+        entry: &Entry,
+        changes: &mut Vec<Change>,
+        budget: &mut Budget,
+        is_awaited: &dyn Fn(u64) -> bool,
+    ) -> Option<Applied> {
+        if let Some(paused) = self.paused.take() {
+            return self.resume(paused, changes, budget);
+        }
         let data = entry.data.clone().unwrap_or_default();
         self.store.entry_bytes = data.len();
-        match EntryType::try_from(entry.r#type) {
+        Some(match EntryType::try_from(entry.r#type) {
             Ok(EntryType::EntryNormal) if data.is_empty() => {
                 Applied { request: 0, outcome: Ok(Reply::Done), event: Event::TermBegun }
             }
@@ -173,7 +201,9 @@ impl State {
             Ok(EntryType::EntryNormal) => match &mut InternalRaftRequest::decode(data.clone()) {
                 Ok(InternalRaftRequest { v2: Some(request), .. }) => self.apply_v2(request),
                 Ok(request) => match unknown::content(&data) {
-                    Content::Known => self.apply_request(entry.index, request, changes),
+                    Content::Known => {
+                        self.apply_request(entry.index, request, changes, budget, is_awaited)?
+                    }
                     Content::None => Applied { request: 0, outcome: Ok(Reply::Done), event: Event::None },
                     Content::Unknown(why) => Applied::unsupported(0, why),
                 },
@@ -190,7 +220,7 @@ impl State {
                 Applied::unsupported(0, "it changes the members by way of a joint configuration")
             }
             Err(_) => Applied::unsupported(0, "it is of an unknown type"),
-        }
+        })
     }
 
     /// Makes applying the first few of these entries faster, if it follows soon.
@@ -219,40 +249,42 @@ impl State {
         index: u64,
         request: &mut InternalRaftRequest,
         changes: &mut Vec<Change>,
-    ) -> Applied {
+        budget: &mut Budget,
+        is_awaited: &dyn Fn(u64) -> bool,
+    ) -> Option<Applied> {
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let begun = self.tally.begin(request);
-        let (outcome, event) = match self.dispatch(Origin { index, request: id }, request, changes) {
+        let who = request.header.take().map_or_else(Principal::default, |header| Principal {
+            name: header.username,
+            revision: header.auth_revision,
+        });
+        let executed = if let Some(put) = &request.put {
+            self.put(&who, put, changes, Reads::new(put.prev_kv && is_awaited(id)))
+        } else {
+            match self.admit(&who, request) {
+                Ok(Some(admitted)) => {
+                    return self.begin(admitted, (id, begun), changes, budget, is_awaited(id));
+                }
+                Ok(None) => self.dispatch(Origin { index, request: id }, &who, request),
+                Err(error) => Err(error.into()),
+            }
+        };
+        Some(self.end((id, begun), executed))
+    }
+
+    fn end(&mut self, (request, begun): (u64, Begun), executed: Executed) -> Applied {
+        let (outcome, event) = match executed {
             Ok((reply, event)) => (Ok(reply), event),
             Err((error, event)) => (Err(error), event),
         };
         // etcd counts a repeated compaction as a success.
         self.tally_mut().end(&begun, matches!(outcome, Ok(_) | Err(ClientError::Compacted)));
-        Applied { request: id, outcome, event }
+        Applied { request, outcome, event }
     }
 
-    fn dispatch(
-        &mut self,
-        origin: Origin,
-        request: &mut InternalRaftRequest,
-        changes: &mut Vec<Change>,
-    ) -> Executed {
-        let who = request.header.take().map_or_else(Principal::default, |header| Principal {
-            name: header.username,
-            revision: header.auth_revision,
-        });
-        if let Some(put) = &request.put {
-            self.put(&who, put, changes)
-        } else if let Some(txn) = &request.txn {
-            self.txn(&who, txn, changes)
-        } else if let Some(delete) = &request.delete_range {
-            self.reject_if_corrupt()?;
-            self.auth.permit_delete_range(&who, delete)?;
-            let (response, made) = command::delete::apply(&mut self.store, &mut self.leases, delete);
-            changes.extend(made);
-            self.tally_mut().delete(delete);
-            Ok((Reply::DeleteRange(response), Event::None))
-        } else if let Some(compaction) = &request.compaction {
+    /// Applies a request that changes no key.
+    fn dispatch(&mut self, origin: Origin, who: &Principal, request: &mut InternalRaftRequest) -> Executed {
+        if let Some(compaction) = &request.compaction {
             self.compact(compaction)
         } else if let Some(grant) = request.lease_grant.take() {
             self.reject_if_corrupt()?;
@@ -262,15 +294,6 @@ impl State {
             let id = response.id;
             self.tally_mut().granted(response.ttl);
             self.check_quota(fits, Reply::LeaseGrant(response), Event::LeaseGranted(id))
-        } else if let Some(revoke) = &request.lease_revoke {
-            self.reject_if_corrupt()?;
-            if !self.store.bugs.has(SeededBug::LeaseRevokeUnchecked) {
-                self.auth.permit_lease_change(&who, &self.leases, revoke.id)?;
-            }
-            let changes_before = changes.len();
-            let response = self.revoke(revoke.id, changes)?;
-            self.tally_mut().revoked(changes.len() - changes_before);
-            Ok((Reply::LeaseRevoke(response), Event::LeaseRevoked(revoke.id)))
         } else if let Some(checkpoint) = &request.lease_checkpoint {
             Ok((Reply::Done, Event::LeasesCheckpointed(self.checkpoint(checkpoint))))
         } else if let Some(alarm) = &request.alarm {
@@ -289,33 +312,25 @@ impl State {
             // etcd 3.0 sent linearizable reads through the log.
             Ok((Reply::Done, Event::None))
         } else {
-            self.auth(origin, &who, core::mem::take(request))
+            self.auth(origin, who, core::mem::take(request))
         }
     }
 
-    fn put(&mut self, who: &Principal, request: &PutRequest, changes: &mut Vec<Change>) -> Executed {
+    fn put(
+        &mut self,
+        who: &Principal,
+        request: &PutRequest,
+        changes: &mut Vec<Change>,
+        reads: Reads,
+    ) -> Executed {
         self.reject_if_corrupt()?;
         self.reject_if_no_space()?;
         self.auth.permit_put(who, &self.leases, request)?;
         let fits = self.fits(quota::put_cost(request));
-        let (response, made) = command::put::apply(&mut self.store, &mut self.leases, request)?;
+        let (reply, made) = command::put::apply_deferring(&mut self.store, &mut self.leases, request, reads)?;
         changes.extend(made);
         self.tally_mut().put(request);
-        self.check_quota(fits, Reply::Put(response), Event::None)
-    }
-
-    fn txn(&mut self, who: &Principal, request: &TxnRequest, changes: &mut Vec<Change>) -> Executed {
-        self.reject_if_corrupt()?;
-        let cost = quota::txn_cost(request);
-        if cost > 0 {
-            self.reject_if_no_space()?;
-        }
-        self.auth.permit_txn(who, &self.leases, request)?;
-        let fits = self.fits(cost);
-        let (response, made) = command::txn::apply(&mut self.store, &mut self.leases, request)?;
-        changes.extend(made);
-        self.tally_mut().txn(request, &response);
-        self.check_quota(fits, Reply::Txn(response), Event::None)
+        self.check_quota(fits, reply, Event::None)
     }
 
     fn compact(&mut self, request: &CompactionRequest) -> Executed {
@@ -412,5 +427,5 @@ impl Applied {
 }
 
 crate::saved::saved!(struct State {
-    store, leases, auth, members, alarms, cluster_version, downgrade, tally, quota_bytes, lease_ttl_min
+    store, leases, auth, members, alarms, cluster_version, downgrade, tally, quota_bytes, lease_ttl_min; paused
 });

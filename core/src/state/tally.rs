@@ -78,6 +78,7 @@ operations! {
 }
 
 /// The counters before an entry is applied.
+#[derive(Clone, Copy, Debug)]
 pub struct Begun {
     operation: Option<usize>,
     operations_before: u64,

@@ -123,7 +123,11 @@ impl Store {
 impl Record {
     /// The part of a compaction's budget that this record takes.
     pub fn visits(&self) -> usize {
-        1 + self.value_len() / BYTES_PER_VISIT
+        Record::visits_for(self.value_len())
+    }
+
+    pub(super) fn visits_for(value_len: usize) -> usize {
+        1 + value_len / BYTES_PER_VISIT
     }
 }
 

@@ -31,7 +31,7 @@ pub use keyspace::Keyspace;
 pub use record::{CHANGED_VALUE, Record};
 pub use relocate::{Holder, Relocating};
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
-pub use write::{Store, Write};
+pub use write::{Store, Write, Written};
 
 /// One change of one key, as a watch event tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]

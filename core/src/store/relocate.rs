@@ -136,6 +136,11 @@ impl Relocation {
 }
 
 impl Keyspace {
+    /// The length of a relocation, which walks both trees.
+    pub fn relocation_visits(&self) -> usize {
+        2 * self.records()
+    }
+
     /// Copies all values to the heap: a few cold ones would keep a whole old file on the disk.
     fn warm(&mut self) {
         let hot = |record: &Record| {

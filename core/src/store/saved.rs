@@ -10,7 +10,7 @@ use crate::saved::{Damaged, Reader, Saved, Writer, saved};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-saved!(struct Store { keyspace, to_checkpoint, entry_bytes, bugs; scratch } since 3 { to_spill });
+saved!(struct Store { keyspace, to_checkpoint, entry_bytes, bugs; scratch, written } since 3 { to_spill });
 saved!(struct Compactions { pending, hashes, hashes_max });
 saved!(struct Job { bound, previous, next, sum, is_whole });
 

@@ -15,6 +15,20 @@ pub struct Store {
     /// The length of the log entry being applied: its values are slices of it. 0 if each has a buffer of its own.
     pub(crate) entry_bytes: usize,
     pub(crate) bugs: SeededBugs,
+    pub(super) written: Written,
+}
+
+/// The amount of some writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Written {
+    /// New records, tombstones included.
+    pub records: usize,
+    /// New records that are not tombstones.
+    pub puts: usize,
+    /// The sum of [`Record::stored_len`].
+    pub bytes: u64,
+    /// The sum of [`Record::visits`].
+    pub visits: usize,
 }
 
 impl Store {
@@ -38,8 +52,18 @@ impl Store {
 
     /// Begins the changes of one request, which share one revision.
     pub fn begin(&mut self) -> Write<'_> {
-        let main = self.keyspace.revision + 1;
-        Write { store: self, main, changes: Vec::new() }
+        self.resume(Vec::new())
+    }
+
+    /// Continues the revision for which [`Write::finish`] returned these changes. No other write may come between.
+    pub fn resume(&mut self, changes: Vec<Change>) -> Write<'_> {
+        let main = self.keyspace.revision + i64::from(changes.is_empty());
+        Write { store: self, main, changes }
+    }
+
+    /// The writes since the last call.
+    pub fn take_written(&mut self) -> Written {
+        core::mem::take(&mut self.written)
     }
 }
 
@@ -90,7 +114,12 @@ impl Write<'_> {
 
     /// Deletes in key order; returns the deleted pairs.
     pub fn delete_range(&mut self, range: &KeyRange) -> Vec<Record> {
-        let deleted: Vec<Record> = self.keyspace().range(range, 0).cloned().collect();
+        self.delete_first(range, usize::MAX)
+    }
+
+    /// Like [`Write::delete_range`], for at most `max` pairs.
+    pub fn delete_first(&mut self, range: &KeyRange, max: usize) -> Vec<Record> {
+        let deleted: Vec<Record> = self.keyspace().range(range, 0).take(max).cloned().collect();
         for record in &deleted {
             self.record(self.next_place(), record.key(), &Bytes::new(), Some(record.clone()));
         }
@@ -108,14 +137,19 @@ impl Write<'_> {
 
     /// `replaced` is the pair that is there now.
     fn record(&mut self, meta: Meta, key: &[u8], value: &Bytes, replaced: Option<Record>) {
-        let Store { keyspace, scratch, entry_bytes, .. } = &mut *self.store;
+        let Store { keyspace, scratch, entry_bytes, written, .. } = &mut *self.store;
         // A value must not keep a buffer in memory that is mostly something else.
         let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
         let own = is_small_part.then(|| Bytes::copy_from_slice(value));
         let value = own.as_ref().unwrap_or(value);
         let record = Record::new(meta, key, value, scratch);
         keyspace.revision = self.main;
+        let bytes_before = keyspace.bytes;
         keyspace.add(record.clone());
+        written.records += 1;
+        written.puts += usize::from(!record.is_tombstone());
+        written.bytes += keyspace.bytes - bytes_before;
+        written.visits += Record::visits_for(value.len());
         // Events tell of the pair before the revision, not of one that this revision made itself.
         let prev = match replaced {
             Some(replaced) if replaced.mod_revision() < self.main => Some(replaced),

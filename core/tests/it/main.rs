@@ -3,6 +3,7 @@
 
 mod client_errors;
 mod one_member;
+mod paced;
 mod raft_any_message;
 mod raft_machine;
 mod raft_scripts;
@@ -19,6 +20,7 @@ mod replica_memory;
 mod replica_reads;
 mod replica_replay;
 mod replica_restored;
+mod replica_slices;
 mod replica_space;
 mod replica_upkeep;
 mod state_any_entry;

@@ -1,7 +1,8 @@
 //! When a replica writes a checkpoint, and when it shortens the log. The test plays the disk.
+use crate::paced::Paced;
 use crate::replica_install::member;
 use detcd_core::{
-    ClusterId, Config, Effect, Effects, Input, Moment, Replica, SeededBugs, Span, Ticket, View,
+    ClusterId, Config, Effect, Effects, Input, Moment, SeededBugs, Span, Ticket, View,
     checkpoint::LogPosition,
     replica::{Recovered, Restored},
     wal::{Reader, SegmentName},
@@ -11,7 +12,7 @@ use detcd_proto::{Message, etcdserverpb as pb, raftpb, walpb};
 /// A one-member cluster, and its effects that are not finished yet.
 struct Alone {
     config: Config,
-    replica: Replica,
+    replica: Paced,
     now: Moment,
     asked: Vec<(LogPosition, View)>,
     /// The values of `Effect::Forget`.
@@ -25,21 +26,16 @@ struct Alone {
 
 impl Alone {
     fn new(snapshot_count: u64, catchup: u64) -> Alone {
-        Alone::with(snapshot_count, catchup, |_| ())
-    }
-
-    fn with(snapshot_count: u64, catchup: u64, change: impl FnOnce(&mut Config)) -> Alone {
         let me = member(1);
         let cluster = ClusterId::of_members([me.id]);
-        let mut config = Config {
+        let config = Config {
             snapshot_count,
             snapshot_catchup_entries: catchup,
             ..Config::new(me.clone(), cluster, vec![me])
         };
-        change(&mut config);
         let mut effects = Effects::default();
         let now = Moment(1);
-        let replica = Replica::boot(config.clone(), None, 1, now, &mut effects);
+        let replica = Paced::boot(config.clone(), None, 1, now, &mut effects);
         let mut alone = Alone {
             config,
             replica,
@@ -217,8 +213,8 @@ fn a_large_checkpoint_waits_for_a_log_in_proportion() {
 
 #[test]
 fn a_burst_of_writes_delays_a_large_checkpoint_until_the_log_has_half_its_size() {
-    let megabytes_until_checkpoint = |awaits: bool, pause: Span| {
-        let mut alone = Alone::with(10, 0, |config| config.checkpoints_await_bursts = awaits);
+    let megabytes_until_checkpoint = |pause: Span| {
+        let mut alone = Alone::new(10, 0);
         alone.put(20, 10);
         alone.done(16_000_000);
         let mut puts = 0;
@@ -229,9 +225,8 @@ fn a_burst_of_writes_delays_a_large_checkpoint_until_the_log_has_half_its_size()
         }
         puts / 10
     };
-    assert_eq!(megabytes_until_checkpoint(true, Span::millis(500)), 8);
-    assert_eq!(megabytes_until_checkpoint(true, Span::secs(3)), 4, "slow writes are no burst");
-    assert_eq!(megabytes_until_checkpoint(false, Span::millis(500)), 4, "as in earlier recordings");
+    assert_eq!(megabytes_until_checkpoint(Span::millis(500)), 8);
+    assert_eq!(megabytes_until_checkpoint(Span::secs(3)), 4, "slow writes are no burst");
 }
 
 #[test]
@@ -285,7 +280,7 @@ fn a_member_restarts_from_a_checkpoint_and_the_log_behind_it() {
         let checkpoint = Some(Restored { view, log_position: log_position.clone(), bytes: 100 });
         let mut effects = Effects::default();
         let recovered = Some(Recovered { checkpoint, log });
-        let replica = Replica::boot(alone.config.clone(), recovered, 2, alone.now, &mut effects);
+        let replica = Paced::boot(alone.config.clone(), recovered, 2, alone.now, &mut effects);
         assert!(
             effects.iter().any(|effect| matches!(effect, Effect::Peers { peers, .. } if peers.is_empty()))
         );

@@ -1,8 +1,9 @@
 //! A member that needs entries that the leader's log no longer has installs the leader's snapshot. The test plays
 //! disks and links of three members.
+use crate::paced::Paced;
 use detcd_core::{
-    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Outcome, Replica,
-    SeededBugs, Shipment, Span, Ticket, View,
+    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Outcome, SeededBugs,
+    Shipment, Span, Ticket, View,
     checkpoint::LogPosition,
     replica::{Recovered, Restored},
     wal::{Reader, Replayed, SegmentName, Start},
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 /// One of three members, and its effects.
 struct Actor {
     config: Config,
-    replica: Replica,
+    replica: Paced,
     /// The log, in one segment.
     log: Vec<u8>,
     unsynced: Option<(u64, Vec<u8>)>,
@@ -68,7 +69,7 @@ impl Trio {
             };
             let config = edit(config);
             let mut effects = Effects::default();
-            let replica = Replica::boot(config.clone(), None, me.id.0, Moment(1), &mut effects);
+            let replica = Paced::boot(config.clone(), None, me.id.0, Moment(1), &mut effects);
             let mut actor = Actor {
                 config,
                 replica,
@@ -270,7 +271,7 @@ impl Actor {
 
     fn boot(&mut self, recovered: Recovered, now: Moment) {
         let mut effects = Effects::default();
-        self.replica = Replica::boot(self.config.clone(), Some(recovered), 77, now, &mut effects);
+        self.replica = Paced::boot(self.config.clone(), Some(recovered), 77, now, &mut effects);
         (self.unsynced, self.holds_disk) = (None, false);
         self.perform(now, effects);
     }

@@ -46,7 +46,7 @@ impl OneMember {
     fn leases(&mut self) -> Vec<i64> {
         self.turn(vec![Input::Leases { ticket: Ticket(3) }]);
         match self.replies.pop() {
-            Some(Reply::Leases(ids)) => ids,
+            Some(Reply::Leases(ends)) => ends.by_expiry(),
             other => panic!("{other:?}"),
         }
     }

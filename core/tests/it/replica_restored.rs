@@ -1,8 +1,9 @@
 //! A cluster that began with a restored snapshot: a joining member gets a snapshot too, and never only the entries
 //! that name the members.
+use crate::paced::Paced;
 use detcd_core::{
-    ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order, Replica,
-    SeededBugs, Shipment, Span, Ticket,
+    ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order, SeededBugs,
+    Shipment, Span, Ticket,
     checkpoint::{Loaded, LogPosition, new_cluster},
     replica::{Recovered, Restored},
     wal::Reader,
@@ -15,7 +16,7 @@ use detcd_proto::{
 const SECOND: MemberId = MemberId(2);
 
 struct Leader {
-    replica: Replica,
+    replica: Paced,
     now: Moment,
     /// Indexes of the entries and of the snapshots that the second member was sent.
     entries: Vec<u64>,
@@ -37,7 +38,7 @@ impl Leader {
     fn boot(config: Config, recovered: Option<Recovered>) -> Leader {
         let mut effects = Effects::default();
         let now = Moment(1);
-        let replica = Replica::boot(config, recovered, 1, now, &mut effects);
+        let replica = Paced::boot(config, recovered, 1, now, &mut effects);
         let mut leader = Leader { replica, now, entries: Vec::new(), snapshots: Vec::new() };
         leader.perform(effects);
         leader.rest();

@@ -86,7 +86,7 @@ impl<R: Runtime> Node<R> {
         auth.permit_known(&who)?;
         auth.permit_lease_keys(&who, leases.iter().flat_map(|(_, lease)| lease.keys()))?;
         let ids = match counted {
-            Ok(Reply::Leases(ids)) => ids,
+            Ok(Reply::Leases(ends)) => ends.by_expiry(),
             Err(ClientError::NotPrimary) => leases.iter().map(|(id, _)| *id).collect(),
             Err(error) => return Err(error),
             Ok(other) => unreachable!("a list of leases was answered with {other:?}"),

@@ -89,6 +89,8 @@ impl Recorder {
         match self.sink.demand() {
             Demand::Nothing => return false,
             Demand::Records if self.groups > 0 => {}
+            // The next file begins after the entry.
+            Demand::Group if replica.is_mid_entry() => {}
             Demand::Records | Demand::Group => self.begin_group(now, replica, wall_nanos()),
         }
         for input in inputs {

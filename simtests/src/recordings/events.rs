@@ -309,6 +309,7 @@ impl Events {
                 | Input::CheckpointDone { .. }
                 | Input::CheckpointFailed { .. }
                 | Input::CheckpointSent { .. }
+                | Input::Pace(_)
                 | Input::CheckpointStaged { .. } => {
                     self.note(at, member, format!("Info {}", show::input(input)));
                 }

@@ -66,6 +66,15 @@ pub fn input(input: &Input) -> String {
         Input::Spilled { cold: None } => "a spill file has failed".to_owned(),
         Input::MemoryTight { is_tight: true } => "the memory is tight".to_owned(),
         Input::MemoryTight { is_tight: false } => "the memory has room again".to_owned(),
+        Input::Pace(pace) => {
+            let parts = [
+                (pace.compaction_visits > 0).then(|| format!("compact {} records", pace.compaction_visits)),
+                (pace.relocation_visits > 0).then(|| format!("relocate {} records", pace.relocation_visits)),
+                pace.checkpoint.then(|| "begin a checkpoint".to_owned()),
+                pace.spill.then(|| "begin a spill file".to_owned()),
+            ];
+            format!("the pacer says: {}", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        }
         Input::DiskFull => "the disk is full".to_owned(),
         Input::CheckpointDone { index, bytes, .. } => format!("checkpoint {index} is durable, {bytes} bytes"),
         Input::CheckpointFailed { index } => format!("checkpoint {index} failed"),

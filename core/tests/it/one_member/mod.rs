@@ -1,7 +1,8 @@
 //! One replica for tests: its disk takes no time unless told otherwise, and the other members agree to everything.
+use crate::paced::Paced;
 use detcd_core::{
-    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Reply,
-    SeededBugs, Span, replica::Recovered, store::Keyspace, wal,
+    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Reply, SeededBugs,
+    Span, replica::Recovered, store::Keyspace, wal,
 };
 use detcd_proto::{
     Message as _,
@@ -22,7 +23,7 @@ pub fn member(id: u64, name: &str) -> Member {
 /// Member 1, alone or with two others that agree to everything.
 pub struct OneMember {
     pub config: Config,
-    pub replica: Replica,
+    pub replica: Paced,
     pub now: Moment,
     pub replies: Vec<Reply>,
     pub errors: Vec<ClientError>,
@@ -59,7 +60,7 @@ impl OneMember {
             Recovered { checkpoint: None, log: reader.finish().expect("it is whole") }
         });
         let mut effects = Effects::default();
-        let replica = Replica::boot(config.clone(), recovered, 1, Moment(1), &mut effects);
+        let replica = Paced::boot(config.clone(), recovered, 1, Moment(1), &mut effects);
         let mut one = OneMember {
             config,
             replica,

@@ -25,6 +25,8 @@ struct Backlog {
     bound: i64,
     /// When this many puts were applied in this life, the records up to `bound` are gone.
     puts_max: u64,
+    /// The puts in the last state. The work that a turn's puts earn is done in the next turn.
+    puts_before: u64,
 }
 
 impl Backlogs {
@@ -40,10 +42,11 @@ impl Backlogs {
         let made = (puts + update.tally.deletes).cast_signed();
         let foreign = keyspace.revision() - made;
         let known = self.0.get_mut(&slot).filter(|known| known.life == life && known.foreign >= foreign);
-        if let Some(Backlog { bound, puts_max, foreign: before, .. }) = known
+        if let Some(Backlog { bound, puts_max, foreign: before, puts_before, .. }) = known
             && keyspace.compacted_physically() < *bound
         {
             *before = foreign;
+            let puts = std::mem::replace(puts_before, puts);
             return (puts > *puts_max).then(|| {
                 let (name, late) = (slot + 1, puts - *puts_max);
                 format!(
@@ -55,7 +58,10 @@ impl Backlogs {
         let walks = 1 + keyspace.pending_compactions().div_ceil(joined_max) as u64;
         let visits = keyspace.records() as u64 + keyspace.bytes_total() / BYTES_PER_VISIT;
         let puts_max = puts + walks * visits / earned_min();
-        self.0.insert(slot, Backlog { life, foreign, bound: keyspace.compact_revision(), puts_max });
+        self.0.insert(
+            slot,
+            Backlog { life, foreign, bound: keyspace.compact_revision(), puts_max, puts_before: puts },
+        );
         None
     }
 }

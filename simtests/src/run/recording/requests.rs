@@ -101,6 +101,7 @@ fn compare(compare: &pb::Compare) -> Compare {
 pub fn outcome(answer: &Answer) -> Option<Outcome> {
     let response = match answer {
         Err(error) => return Some(Outcome::from_error(&error.message())),
+        Ok(deferred @ Reply::Deferred(_)) => return outcome(&Ok(deferred.clone().complete())),
         Ok(Reply::Put(response)) => messages::put_response(response.clone()),
         Ok(Reply::DeleteRange(response)) => messages::delete_response(response.clone()),
         Ok(Reply::Txn(response)) => messages::txn_response(response.clone()),

@@ -1,4 +1,5 @@
-//! The key that a log entry will probably look up, found without decoding the entry.
+//! Peeks at log entries without decoding them: the key that an entry will probably look up, and the lease that it revokes.
+use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 /// The numbers of the fields from an `InternalRaftRequest` to the key of a put, and to that of a transaction's first
@@ -8,6 +9,21 @@ const WAYS: [&[u32]; 2] = [&[4, 1], &[6, 1, 3]];
 /// `request` may be any bytes. The result is only a hint.
 pub fn likely_key(request: &[u8]) -> Option<&[u8]> {
     WAYS.iter().find_map(|way| way.iter().try_fold(request, |message, number| field(message, *number)))
+}
+
+/// The field `lease_revoke` of an `InternalRaftRequest`.
+const LEASE_REVOKE: u32 = 9;
+
+/// The lease that applying this request can revoke. Unlike [`likely_key`], it does not rely on the order of fields.
+pub fn revoked_lease(request: &[u8]) -> Option<i64> {
+    let mut rest = request;
+    loop {
+        let (number, wire) = decode_key(&mut rest).ok()?;
+        if number == LEASE_REVOKE {
+            return Some(InternalRaftRequest::decode(request).ok()?.lease_revoke?.id);
+        }
+        skip_field(wire, number, &mut rest, DecodeContext::default()).ok()?;
+    }
 }
 
 /// The content of a field with a length. Encoders write fields in the order of their numbers.
@@ -26,10 +42,7 @@ fn field(mut message: &[u8], number: u32) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detcd_proto::{
-        Message as _,
-        etcdserverpb::{Compare, InternalRaftRequest, PutRequest, RequestHeader, TxnRequest},
-    };
+    use detcd_proto::etcdserverpb::{Compare, InternalRaftRequest, PutRequest, RequestHeader, TxnRequest};
 
     #[test]
     fn the_keys_of_puts_and_comparisons_are_found_and_cut_requests_have_none() {
@@ -44,5 +57,16 @@ mod tests {
             assert_eq!(likely_key(&data), Some(&b"key"[..]));
             assert!((0..10).all(|len| likely_key(&data[..len]).is_none()));
         }
+    }
+
+    #[test]
+    fn a_revocation_is_found_in_any_order_of_fields() {
+        let header = InternalRaftRequest { header: Some(RequestHeader::default()), ..Default::default() };
+        let lease_revoke = Some(detcd_proto::etcdserverpb::LeaseRevokeRequest { id: -7 });
+        let revoke = InternalRaftRequest { lease_revoke, ..Default::default() };
+        let (header, revoke) = (header.encode_to_vec(), revoke.encode_to_vec());
+        assert_eq!(revoked_lease(&header), None);
+        assert_eq!(revoked_lease(&[&header[..], &revoke].concat()), Some(-7));
+        assert_eq!(revoked_lease(&[revoke, header].concat()), Some(-7));
     }
 }
