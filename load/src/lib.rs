@@ -7,10 +7,13 @@
 
 #![forbid(unsafe_code)]
 
+mod client;
 mod http2;
 mod messages;
 mod ports;
+mod probe;
 mod requests;
+mod stalls;
 mod watches;
 
 use std::io::{Read as _, Write as _};
@@ -19,8 +22,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-pub use messages::{RANGE_KEYS, Request};
+pub use messages::{BATCH_KEYS, RANGE_KEYS, Request};
 pub use ports::unused_port;
+pub use probe::Probed;
+pub use stalls::{Heavy, Stall};
 
 /// Maximum time without any answer.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -233,15 +238,21 @@ struct Socket {
 }
 
 impl Socket {
-    fn connect(load: &Load) -> Result<Socket, String> {
-        let connected = TcpStream::connect(&load.address).and_then(|stream| {
+    fn connect(address: &str) -> Result<Socket, String> {
+        let connected = TcpStream::connect(address).and_then(|stream| {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(SILENCE_MAX))?;
             stream.set_write_timeout(Some(SILENCE_MAX))?;
             Ok(stream)
         });
-        let stream = connected.map_err(|error| format!("{}: {error}", load.address))?;
+        let stream = connected.map_err(|error| format!("{address}: {error}"))?;
         Ok(Socket { stream, buffer: vec![0; 1 << 18], end: 0 })
+    }
+
+    fn send(&mut self, http: &mut http2::Connection) -> Result<(), String> {
+        self.stream.write_all(&http.out).map_err(|error| format!("cannot send: {error}"))?;
+        http.out.clear();
+        Ok(())
     }
 
     /// Sends the pending bytes of `http`, and waits for frames. `each` gets them in order.
@@ -250,8 +261,7 @@ impl Socket {
         http: &mut http2::Connection,
         mut each: impl FnMut(&http2::Frame) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.stream.write_all(&http.out).map_err(|error| format!("cannot send: {error}"))?;
-        http.out.clear();
+        self.send(http)?;
         match self.stream.read(&mut self.buffer[self.end..]) {
             Ok(0) => return Err("the server has closed the connection".to_owned()),
             Ok(length) => self.end += length,

@@ -5,12 +5,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use detcd_load::{Amount, Kind, Load, Request, percentile};
+use detcd_load::{Amount, Heavy, Kind, Load, Request, Stall, percentile};
 
 const USAGE: &str = "\
 Usage: load ADDRESS REQUEST [NAME=VALUE]...
 
-REQUEST: put, get, serializable-get, txn, range, watch, or listen (watch without the puts)
+REQUEST: put, get, serializable-get, txn, range, batch (100 puts), watch, or listen (watch without the puts)
+
+These fill an empty server with `keys` keys, and report the maximum latency of a probe beside a heavy client:
+stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke, stall-renewals
 
   connections=1    connections, each with its own thread
   clients=1        requests in flight on all connections; streams of watchers
@@ -25,46 +28,71 @@ REQUEST: put, get, serializable-get, txn, range, watch, or listen (watch without
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let load = match parse(&args) {
-        Ok(load) => load,
+    let (load, heavy) = match parse(&args) {
+        Ok(parsed) => parsed,
         Err(error) => {
             eprintln!("{error}\n\n{USAGE}");
             return ExitCode::from(2);
         }
     };
-    match detcd_load::run(&load) {
-        Ok(report) => {
-            let latency = |latencies, percent| percentile(latencies, percent).unwrap_or(0);
-            println!(
-                "count={} seconds={:.3} server-us={:.3} client-us={:.3} p50={} p99={} disturbed={} disturbed-p50={} disturbed-p99={}",
-                report.count,
-                report.seconds,
-                report.server_cpu_us(),
-                report.client_cpu_us(),
-                latency(&report.latencies, 50),
-                latency(&report.latencies, 99),
-                report.disturbed_latencies.len(),
-                latency(&report.disturbed_latencies, 50),
-                latency(&report.disturbed_latencies, 99),
-            );
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
+    let result = match heavy {
+        Some(heavy) => stall(load, heavy),
+        None => measure(&load),
+    };
+    if let Err(error) = result {
+        eprintln!("{error}");
+        return ExitCode::FAILURE;
     }
+    ExitCode::SUCCESS
 }
 
-fn parse(args: &[String]) -> Result<Load, String> {
+fn measure(load: &Load) -> Result<(), String> {
+    let report = detcd_load::run(load)?;
+    let latency = |latencies, percent| percentile(latencies, percent).unwrap_or(0);
+    println!(
+        "count={} seconds={:.3} server-us={:.3} client-us={:.3} p50={} p99={} disturbed={} disturbed-p50={} disturbed-p99={}",
+        report.count,
+        report.seconds,
+        report.server_cpu_us(),
+        report.client_cpu_us(),
+        latency(&report.latencies, 50),
+        latency(&report.latencies, 99),
+        report.disturbed_latencies.len(),
+        latency(&report.disturbed_latencies, 50),
+        latency(&report.disturbed_latencies, 99),
+    );
+    Ok(())
+}
+
+fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
+    let Load { address, keys, value_bytes, amount: Amount::For(time), .. } = load else {
+        return Err("a heavy client takes seconds=, not fill=".to_owned());
+    };
+    let (probed, worked) = Stall { address, heavy, keys, value_bytes, time }.run()?;
+    let [put, get, renewal] = probed.latencies_max.map(|latency| latency.as_micros());
+    println!(
+        "max-us={} put-us={put} get-us={get} renewal-us={renewal} lease-lost={} heavy-failed={}",
+        put.max(get).max(renewal),
+        u8::from(probed.is_lease_lost),
+        u8::from(worked.is_err()),
+    );
+    if let Err(error) = worked {
+        eprintln!("the heavy client: {error}");
+    }
+    Ok(())
+}
+
+fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
     let [address, request, settings @ ..] = args else {
         return Err("an address and a request are needed".into());
     };
     let request_kind = Request::ALL.iter().find(|(name, _)| name == request).map(|(_, kind)| *kind);
+    let heavy = Heavy::ALL.iter().find(|(name, _)| name == request).map(|(_, heavy)| *heavy);
     let mut load = Load {
         address: address.clone(),
         kind: match request_kind {
             Some(kind) => Kind::Requests(kind),
+            None if heavy.is_some() => Kind::Requests(Request::Batch),
             None if request == "watch" => Kind::Watch { per_stream: 1 },
             None if request == "listen" => Kind::Listen { per_stream: 1 },
             None => return Err(format!("unknown request {request}")),
@@ -101,5 +129,5 @@ fn parse(args: &[String]) -> Result<Load, String> {
             _ => return Err(format!("unknown setting {name}")),
         }
     }
-    Ok(load)
+    Ok((load, heavy))
 }

@@ -16,7 +16,7 @@ struct Call {
 
 /// Runs the clients of one connection.
 pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Result<Latencies, String> {
-    let mut socket = Socket::connect(load)?;
+    let mut socket = Socket::connect(&load.address)?;
     let mut http = http2::Connection::new(&load.address, request.path());
     let mut random = Random::new(number + 1, load.value_bytes);
     let clients = load.clients / load.connections + u32::from(number < load.clients % load.connections);

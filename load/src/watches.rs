@@ -15,7 +15,7 @@ const WRITERS: usize = 8;
 
 /// Opens the streams of one connection and counts their events until all changes have arrived.
 pub fn listen(load: &Load, per_stream: u32, shared: &Shared, number: u32) -> Result<Latencies, String> {
-    let mut socket = Socket::connect(load)?;
+    let mut socket = Socket::connect(&load.address)?;
     let mut http = http2::Connection::new(&load.address, WATCH);
     let streams = load.clients / load.connections + u32::from(number < load.clients % load.connections);
     let mut create = Vec::new();
@@ -56,7 +56,7 @@ pub fn change(load: &Load, per_stream: u32, shared: &Shared) -> Result<Latencies
         std::thread::sleep(POLL_INTERVAL);
     }
     let mut writer = Writer {
-        socket: Socket::connect(load)?,
+        socket: Socket::connect(&load.address)?,
         http: http2::Connection::new(&load.address, Request::Put.path()),
         random: Random::new(1, load.value_bytes),
         in_flight: 0,

@@ -252,6 +252,15 @@ impl Cluster {
         Err("the cluster has no leader".to_owned())
     }
 
+    /// The highest Raft term among the members.
+    pub fn term(&self) -> Result<u64, String> {
+        self.members.iter().try_fold(0, |highest, member| {
+            let status = self.call(&member.client, "maintenance/status", "{}")?;
+            let term = status["raftTerm"].as_str().and_then(|term| term.parse::<u64>().ok());
+            Ok(term.ok_or("a status has no term")?.max(highest))
+        })
+    }
+
     /// Removes all revisions before the newest one, and waits until that is done.
     pub fn compact(&self) -> Result<(), String> {
         let client = &self.members[0].client;

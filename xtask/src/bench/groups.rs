@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use detcd_load::BATCH_KEYS;
+
 use super::Stop;
 use super::cluster::Cluster;
 use super::generator::{FILL, Generator, Output, load_of};
@@ -53,6 +55,7 @@ impl Bench {
             Group::Keys => pair(self, 1).and_then(|mut pair| self.keys(&mut pair, rows)),
             Group::Values => pair(self, 1).and_then(|mut pair| self.values(&mut pair, rows)),
             Group::Learners => self.learners(&folder).and_then(|values| self.add_named(rows, values)),
+            Group::Stalls => rows.iter().try_for_each(|row| self.add(row, self.stall(&folder, row))),
             Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),
         };
@@ -97,7 +100,9 @@ impl Bench {
 
     fn keys(&mut self, pair: &mut [Cluster; 2], rows: &[&'static Row]) -> Result<(), String> {
         let keys = if self.is_quick { 100_000 } else { 1_000_000 };
-        for cluster in &*pair {
+        let is_ours_only =
+            |row: &&Row| ["compaction-1000", "checkpoint", "checkpoint-1000"].contains(&row.name);
+        for cluster in &pair[..if rows.iter().all(is_ours_only) { 1 } else { 2 }] {
             self.generator.run(cluster, &format!("{FILL} fill=0..{keys}"))?;
         }
         for &row in rows {
@@ -159,7 +164,8 @@ impl Bench {
 
     /// The 99th percentile of puts during a compaction, divided by that before it.
     fn during_compaction(&self, cluster: &Cluster, load: &str, keys: u32) -> Result<f64, String> {
-        self.generator.run(cluster, &format!("{FILL} fill=0..{}", keys / 5))?;
+        // The compaction's work depends on the superseded versions, not on the number of requests that made them.
+        self.generator.run(cluster, &format!("batch clients=8 fill=0..{}", keys / 5 / BATCH_KEYS))?;
         cluster.wait_idle()?;
         let output = self.beside(cluster, &format!("{load} keys={keys}"), || cluster.compact())?;
         Ok(output.number("disturbed-p99")? / output.number("p99")?)

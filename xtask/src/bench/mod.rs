@@ -6,6 +6,7 @@ mod groups;
 pub mod instructions;
 mod learners;
 mod limits;
+mod stalls;
 pub mod table;
 
 use std::path::{Path, PathBuf};
@@ -29,8 +30,8 @@ below 1 means that this etcd needs less. Servers under load are compared by the 
 depends less on the machine and its other work than throughput does. docs/performance.md describes the method.
 
 Examples:
-  cargo xtask bench --against /usr/bin/etcd                      everything, in about an hour
-  cargo xtask bench --against /usr/bin/etcd --quick              less data and fewer rounds, in about 5 minutes
+  cargo xtask bench --against /usr/bin/etcd                      everything, in about 90 minutes
+  cargo xtask bench --against /usr/bin/etcd --quick              less data and fewer rounds, in about 10 minutes
   cargo xtask bench --against /usr/bin/etcd --only put,range     some rows; --list prints their names
   cargo xtask bench --instructions                               instructions per request in the simulator
 
@@ -155,6 +156,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 
     if options.quick {
         println!("--quick: 100,000 keys where the table says 1 M, and 200 MiB of values where it says 2 GiB");
+        println!("--quick: heavy clients have a tenth of their keys, watchers and leases");
     }
     let stop = Stop::by_signal()?;
     let folder = Folder(parent.join(format!("bench-{}", std::process::id())));
@@ -192,6 +194,7 @@ fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), F
         Group::Limited => (12, 10),
         Group::Full => (12, 4),
         Group::Keys => (8, 4),
+        Group::Stalls => (6, 6),
         Group::Requests | Group::ThreeMembers | Group::Learners => (6, 3),
     };
     let (disk, memory) = rows.iter().map(|row| needed(row.group)).max().unwrap_or_default();

@@ -20,15 +20,18 @@ pub enum Group {
     Full,
     /// Three voters, with and without two learners.
     Learners,
+    /// Three members with a heavy client and a probe.
+    Stalls,
 }
 
 impl Group {
-    pub const ALL: [Group; 7] = [
+    pub const ALL: [Group; 8] = [
         Group::Requests,
         Group::ThreeMembers,
         Group::Keys,
         Group::Values,
         Group::Learners,
+        Group::Stalls,
         Group::Limited,
         Group::Full,
     ];
@@ -86,6 +89,13 @@ pub const ROWS: &[Row] = &[
     row("learners-reads", "with / without learners: reads", "1/s", Goal::None, Group::Learners),
     row("learners-leader", "with / without: the leader's CPU", "%", Goal::None, Group::Learners),
     row("learners-per-read", "with / without: that for each read", "µs CPU", Goal::None, Group::Learners),
+    row("stall-sorted", "max beside 8 sorted ranges", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-txn", "max beside a txn of 32 of them", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-history", "max beside 5,000 past watchers", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-unread", "max beside 300 unread streams", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-delete", "max beside a watched delete", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-revoke", "max beside a large revocation", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("stall-renewals", "max beside 20,000 renewals", "ms", Goal::Ratio(1.0), Group::Stalls),
     row("limit-needed", "2 GB of data: the limit it works in", "MiB", Goal::None, Group::Limited),
     row("limit-start", "in that limit: start after kill -9", "ms", Goal::None, Group::Limited),
     row("limit-get-p50", "in that limit: get, p50", "µs", Goal::None, Group::Limited),
