@@ -4,16 +4,15 @@ use detcd_core::{Span, StateUpdate};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Bounds the updates in a hub's inbox. The core never waits for a hub, and each update holds a view.
-pub struct Backlog {
+pub struct Backlog<T = Arc<StateUpdate>> {
     waiting_max: usize,
-    inner: Mutex<Inner>,
+    inner: Mutex<Inner<T>>,
 }
 
-#[derive(Default)]
-struct Inner {
+struct Inner<T> {
     waiting: usize,
     /// The newest update since the inbox overflowed.
-    newest: Option<Arc<StateUpdate>>,
+    newest: Option<T>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -26,16 +25,16 @@ pub enum Admission {
     Skipped,
 }
 
-impl Backlog {
-    pub fn new(waiting_max: usize) -> Backlog {
-        Backlog { waiting_max, inner: Mutex::default() }
+impl<T: Clone> Backlog<T> {
+    pub fn new(waiting_max: usize) -> Backlog<T> {
+        Backlog { waiting_max, inner: Mutex::new(Inner { waiting: 0, newest: None }) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
         self.inner.lock().expect("nothing panics while it holds this lock")
     }
 
-    pub fn admit(&self, update: &Arc<StateUpdate>) -> Admission {
+    pub fn admit(&self, update: &T) -> Admission {
         let mut inner = self.lock();
         if inner.newest.is_none() && inner.waiting < self.waiting_max {
             inner.waiting += 1;
@@ -50,7 +49,7 @@ impl Backlog {
     }
 
     /// The hub has reached the marker.
-    pub fn take_newest(&self) -> Option<Arc<StateUpdate>> {
+    pub fn take_newest(&self) -> Option<T> {
         self.lock().newest.take()
     }
 }
@@ -67,4 +66,23 @@ pub fn retire<R: Runtime>(rt: &R, update: Arc<StateUpdate>) {
             timer.sleep_until(timer.now() + Span::millis(10 << doublings)).await;
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Admission::*, *};
+
+    #[test]
+    fn no_update_overtakes_a_skipped_one() {
+        let backlog = Backlog::new(2);
+        assert_eq!(
+            [1, 2, 3, 4].map(|update| backlog.admit(&update)),
+            [Queued, Queued, FirstSkipped, Skipped]
+        );
+        backlog.note_taken();
+        backlog.note_taken();
+        assert_eq!(backlog.admit(&5), Skipped);
+        assert_eq!(backlog.take_newest(), Some(5));
+        assert_eq!(backlog.admit(&6), Queued);
+    }
 }

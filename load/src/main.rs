@@ -68,7 +68,8 @@ fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
     let Load { address, keys, value_bytes, amount: Amount::For(time), .. } = load else {
         return Err("a heavy client takes seconds=, not fill=".to_owned());
     };
-    let (probed, worked) = Stall { address, heavy, keys, value_bytes, time }.run()?;
+    let rest = Duration::from_secs(2);
+    let (probed, worked) = Stall { address, heavy, keys, value_bytes, time, rest }.run()?;
     let [put, get, renewal] = probed.latencies_max.map(|latency| latency.as_micros());
     println!(
         "max-us={} put-us={put} get-us={get} renewal-us={renewal} lease-lost={} heavy-failed={}",

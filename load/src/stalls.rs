@@ -33,13 +33,13 @@ pub struct Stall {
     pub value_bytes: usize,
     /// How long a client that repeats its work goes on.
     pub time: Duration,
+    /// Time for the server to finish the background work that filling it has caused.
+    pub rest: Duration,
 }
 
 /// The lease of [`Heavy::Revoke`].
 const LEASE: u64 = 1;
 const LEASE_SECONDS: u64 = 3600;
-/// Time for the server to finish the background work that filling it has caused.
-const REST: Duration = Duration::from_secs(2);
 
 impl Heavy {
     pub const ALL: [(&str, Heavy); 7] = [
@@ -57,7 +57,7 @@ impl Stall {
     /// Fills the server, and runs the heavy client beside the probe. Returns the result of each.
     pub fn run(&self) -> Result<(Probed, Result<(), String>), String> {
         self.fill()?;
-        std::thread::sleep(REST);
+        std::thread::sleep(self.rest);
         probe::beside(&self.address, || self.work(Instant::now() + self.time))
     }
 
@@ -97,10 +97,10 @@ impl Stall {
                 let creates: Vec<_> = (0..self.keys).step_by(60).map(messages::watch_history).collect();
                 let mut watches = Watches::connect(&self.address)?;
                 watches.open(&creates.concat())?;
-                while watches.events < creates.len() as u64 && is_running() {
+                while watches.events == 0 || watches.events < creates.len() as u64 && is_running() {
                     watches.receive()?;
                 }
-                if watches.events == 0 { Err("no watcher got its event".to_owned()) } else { Ok(()) }
+                Ok(())
             }
             Heavy::Unread => {
                 let mut watches = Watches::connect(&self.address)?;
