@@ -80,9 +80,9 @@ limits! {
 
     /// Pairs in the first piece of a streamed range. Later ones have more if they are small.
     range_first_pairs: 10, at least 1;
-    /// A large range yields to other tasks after this many pairs.
+    /// A read on the worker pool yields to other jobs after this many records.
     range_slice_pairs: 1024, at least 1;
-    /// A large range yields to other tasks after this many bytes.
+    /// A read on the worker pool yields to other jobs after this many bytes.
     range_slice_bytes: 1 << 20, at least 1;
     /// Changes that are hashed in one step. Each can be as long as the largest request.
     hash_step: 16, at least 1;
@@ -114,7 +114,13 @@ limits! {
     read_inline_records: 1024, at least 2;
     /// Bytes that a read may visit on a serving thread. A larger read runs on the worker pool.
     read_inline_bytes: 1 << 20, at least 1;
-    /// Jobs that the worker pool runs at the same time; more wait in order of arrival.
+    /// Cold values whose residency a read checks on a serving thread, with a system call each.
+    read_residency_checks: 4, at least 1;
+    /// Records from which the memory that a request needs is extrapolated.
+    read_cost_samples: 256, at least 1;
+    /// Reads that distrust the page cache after a read has waited for the disk.
+    reads_after_cache_miss: 256, at least 1;
+    /// Jobs that the worker pool runs at the same time, of the long and of the brief kind each; more wait in order of arrival.
     pool_jobs: 16, at least 1;
     /// Jobs that wait for the worker pool; more are rejected.
     pool_jobs_waiting: 1 << 14, at least 64;

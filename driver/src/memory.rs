@@ -43,11 +43,18 @@ impl Drop for Reserved<'_> {
 }
 
 impl<R: Runtime> Node<R> {
-    /// Fails if a request of this cost would break the memory limit. `cost` is not called without a limit.
-    pub(crate) fn reserve(&self, cost: impl FnOnce(&Keyspace) -> u64) -> Result<Reserved<'_>, ClientError> {
+    /// Fails if a request of this cost would break the memory limit. `cost` gets the number of records that it may
+    /// sample, and is not called without a limit.
+    pub(crate) fn reserve(
+        &self,
+        cost: impl FnOnce(&Keyspace, usize) -> u64,
+    ) -> Result<Reserved<'_>, ClientError> {
         let Some(budget) = self.config().memory else { return Ok(Reserved(None)) };
         let keyspace = &self.latest().view.keyspace;
-        let bytes = cost(keyspace);
+        let bytes = cost(
+            keyspace,
+            self.config().limits.read_cost_samples.min(self.config().limits.read_inline_records),
+        );
         if bytes < budget.small_request() {
             return Ok(Reserved(None));
         }

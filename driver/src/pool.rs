@@ -8,18 +8,33 @@ use std::{
     collections::BTreeMap,
     future::{Future, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicUsize},
     task::{Context, Poll, Waker},
 };
 
 pub struct Pool {
-    jobs: Slots,
+    long: Slots,
+    /// Brief jobs have their own slots, so that the get of a cold value does not wait for whole scans.
+    brief: Slots,
+    /// The number of coming reads that distrust the page cache.
+    pub wary_reads: AtomicUsize,
 }
 
 impl Pool {
     pub fn new(limits: &Limits) -> Pool {
-        Pool { jobs: Slots::new(limits.pool_jobs) }
+        let [long, brief] = [limits.pool_jobs; 2].map(Slots::new);
+        Pool { long, brief, wary_reads: AtomicUsize::new(0) }
     }
+}
+
+/// How a job is queued.
+#[derive(Clone, Copy)]
+pub struct Job {
+    /// It is expected to take few slices.
+    pub is_brief: bool,
+    /// It belongs to a write that has taken effect or a response that has begun, so a full queue does not refuse it. The
+    /// limits on those requests bound the number of such jobs.
+    pub is_admitted: bool,
 }
 
 /// A FIFO semaphore.
@@ -107,24 +122,17 @@ impl<R: Runtime> Node<R> {
         &self,
         job: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ClientError> {
-        let claim = self.0.pool.jobs.claim(self.config().limits.pool_jobs_waiting);
-        self.run_job(claim.ok_or(ClientError::TooManyRequests)?, job).await
+        self.offload_as(Job { is_brief: false, is_admitted: false }, job).await
     }
 
-    /// Like [`Node::offload`], for a request that can no longer be refused. No error of it promises "no effect".
-    pub(crate) async fn offload_admitted<T: Send + 'static>(
+    pub(crate) async fn offload_as<T: Send + 'static>(
         &self,
+        Job { is_brief, is_admitted }: Job,
         job: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ClientError> {
-        let claim = self.0.pool.jobs.claim(usize::MAX).expect("the queue is shorter than the address space");
-        self.run_job(claim, job).await
-    }
-
-    async fn run_job<T: Send + 'static>(
-        &self,
-        claim: Claim,
-        job: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, ClientError> {
+        let slots = if is_brief { &self.0.pool.brief } else { &self.0.pool.long };
+        let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
+        let claim = slots.claim(waiting_max).ok_or(ClientError::TooManyRequests)?;
         poll_fn(|cx| claim.poll(cx)).await;
         let (caller_left, job_ended) = (Latch::default(), Latch::default());
         let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);

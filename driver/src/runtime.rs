@@ -72,6 +72,16 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn announce(&self, _line: Line) {}
     /// Notes when steps of the current call ended. Called on the task that serves the call, for logs and traces only.
     fn note_steps(&self, _ended: &[(Step, Moment)]) {}
+    /// Notes the records that the current call has visited, like `note_steps`. Also called while the call is dropped.
+    fn note_visited(&self, _records: usize) {}
+    /// Whether these bytes of a mapped file are known to be in the page cache. Never waits for the disk.
+    fn is_resident(_mapped: &[u8]) -> bool {
+        false
+    }
+    /// Whether this thread may have had a major page fault since it last asked.
+    fn had_page_fault(&self) -> bool {
+        true
+    }
     /// The memory of this process that the system cannot take back, in bytes, if that is known.
     fn memory_used(&self) -> Option<u64> {
         None

@@ -1,7 +1,7 @@
 //! The data directory: ordinary files, created with owner-only modes, and locks that keep a second process out.
 mod access;
 mod lock;
-mod mapping;
+pub(crate) mod mapping;
 mod reserve;
 
 use bytes::Bytes;

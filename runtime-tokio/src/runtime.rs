@@ -155,6 +155,18 @@ impl Runtime for Tokio {
         steps::note(ended.map(|(step, at)| (*step, self.0.clock.instant(*at))));
     }
 
+    fn note_visited(&self, records: usize) {
+        steps::note_visited(records);
+    }
+
+    fn is_resident(mapped: &[u8]) -> bool {
+        crate::disk::mapping::is_resident(mapped)
+    }
+
+    fn had_page_fault(&self) -> bool {
+        crate::disk::mapping::had_major_fault()
+    }
+
     async fn halt(&self, why: Fault) {
         fatal(&why)
     }

@@ -2,21 +2,25 @@
 use detcd_driver::Step;
 use std::{
     cell::Cell,
-    future::{Future, poll_fn},
-    pin::pin,
+    pin::Pin,
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
 /// The names of the steps, in the order of [`Step`].
 const NAMES: [&str; 6] = ["received", "queued", "confirmed", "replicated", "applied", "read"];
 
-/// When each step ended. `None` for steps that the call did not have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Steps([Option<Instant>; NAMES.len()]);
+pub struct Steps {
+    /// When each step ended. `None` for steps that the call did not have.
+    ended: [Option<Instant>; NAMES.len()],
+    /// The records that the reads of the call have visited.
+    pub visited: usize,
+}
 
 thread_local! {
     /// The steps of the call that this thread is serving.
-    static CURRENT: Cell<Steps> = const { Cell::new(Steps([None; NAMES.len()])) };
+    static CURRENT: Cell<Steps> = const { Cell::new(Steps { ended: [None; NAMES.len()], visited: 0 }) };
 }
 
 /// A finished step of a call, with its times.
@@ -37,7 +41,7 @@ impl Steps {
     /// The finished steps of a call that began at this time. Each ends where the next one begins.
     pub fn timed(&self, begun: Instant) -> impl Iterator<Item = TimedStep> {
         let mut last = begun;
-        NAMES.iter().zip(self.0).filter_map(move |(name, ended)| {
+        NAMES.iter().zip(self.ended).filter_map(move |(name, ended)| {
             let ended = ended?.max(last);
             Some(TimedStep { name, begun: std::mem::replace(&mut last, ended), ended })
         })
@@ -48,29 +52,79 @@ impl Steps {
 pub fn note(ended: impl Iterator<Item = (Step, Instant)>) {
     let mut steps = CURRENT.get();
     for (step, at) in ended {
-        if let Some(slot) = steps.0.get_mut(step as usize) {
+        if let Some(slot) = steps.ended.get_mut(step as usize) {
             *slot = Some(at);
         }
     }
     CURRENT.set(steps);
 }
 
-/// Runs a call and returns its steps too.
-pub async fn follow<T>(call: impl Future<Output = T>) -> (T, Steps) {
-    let (mut call, mut steps) = (pin!(call), Steps::default());
-    poll_fn(|context| {
-        let outer = CURRENT.replace(steps);
-        let polled = call.as_mut().poll(context);
-        steps = CURRENT.replace(outer);
-        polled.map(|result| (result, steps))
-    })
-    .await
+/// Notes records that the current call has visited.
+pub fn note_visited(records: usize) {
+    CURRENT.set(Steps { visited: CURRENT.get().visited.saturating_add(records), ..CURRENT.get() });
+}
+
+/// Runs `work` as a part of the call with these steps.
+fn within<T>(steps: &mut Steps, work: impl FnOnce() -> T) -> T {
+    let outer = CURRENT.replace(*steps);
+    let done = work();
+    *steps = CURRENT.replace(outer);
+    done
+}
+
+/// Runs a call, and passes its steps to `ended` when this is dropped. A call that has not finished by then is dropped
+/// first, and its notes still count.
+pub struct Followed<'a, F, E: FnMut(Steps)> {
+    call: Pin<&'a mut Option<F>>,
+    steps: Steps,
+    ended: E,
+}
+
+impl<'a, F: Future, E: FnMut(Steps)> Followed<'a, F, E> {
+    pub fn new(call: Pin<&'a mut Option<F>>, ended: E) -> Followed<'a, F, E> {
+        Followed { call, steps: Steps::default(), ended }
+    }
+}
+
+impl<F: Future, E: FnMut(Steps) + Unpin> Future for Followed<'_, F, E> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let Followed { call, steps, .. } = &mut *self;
+        within(steps, || call.as_mut().as_pin_mut().expect("only the drop takes it").poll(context))
+    }
+}
+
+impl<F, E: FnMut(Steps)> Drop for Followed<'_, F, E> {
+    fn drop(&mut self) {
+        within(&mut self.steps, || self.call.set(None));
+        (self.ended)(self.steps);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::task::{Context, Poll, Waker};
+    use std::{future::poll_fn, pin::pin, task::Waker};
+
+    async fn follow<T>(call: impl Future<Output = T>) -> (T, Steps) {
+        let mut steps = Steps::default();
+        let output = Followed::new(pin!(Some(call)), |ended| steps = ended).await;
+        (output, steps)
+    }
+
+    #[test]
+    fn what_a_call_notes_while_it_is_dropped_counts() {
+        struct Read;
+        impl Drop for Read {
+            fn drop(&mut self) {
+                note_visited(7);
+            }
+        }
+        let (read, mut visited) = (Read, 0);
+        drop(Followed::new(pin!(Some(async move { drop(read) })), |steps| visited = steps.visited));
+        assert_eq!((visited, CURRENT.get()), (7, Steps::default()));
+    }
 
     #[test]
     fn each_call_has_its_own_steps() {

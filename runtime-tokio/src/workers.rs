@@ -3,6 +3,7 @@
 //! All workers share one FIFO run queue, and a job that yields goes to its end. So a worker that waits for a page fault
 //! holds up only the job that it polls. With tokio's work stealing, the jobs in that worker's local queue would wait too.
 use crate::{log::fatal, threads};
+use bytes::Bytes;
 use detcd_driver::Fault;
 use std::{
     collections::VecDeque,
@@ -23,6 +24,7 @@ use tokio::{
 const THREADS: usize = 4;
 /// Work on more bytes than this would hold up the other connections of a reactor.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
+const FREED_BY_WORKER_BYTES: usize = 4 << 20;
 
 static RUN_QUEUE: Mutex<VecDeque<Arc<Job>>> = Mutex::new(VecDeque::new());
 /// One permit for each job in the run queue.
@@ -102,12 +104,33 @@ pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T +
     if bytes <= SHORT_BYTES_MAX {
         return work();
     }
-    let permit = UNSLICED.acquire().await.expect("nothing closes it");
     run(async move {
-        let _permit = permit;
+        // Waiting here lets a worker free what cancelled work has captured.
+        let _permit = UNSLICED.acquire().await.expect("nothing closes it");
         work()
     })
     .await
+}
+
+/// Shares a buffer. If it is large, a worker frees it: returning its pages to the kernel takes milliseconds.
+pub fn share(buffer: Vec<u8>) -> Bytes {
+    struct FreedByWorker(Vec<u8>);
+    impl AsRef<[u8]> for FreedByWorker {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    impl Drop for FreedByWorker {
+        fn drop(&mut self) {
+            let buffer = std::mem::take(&mut self.0);
+            spawn(async move { drop(buffer) });
+        }
+    }
+    if buffer.len() < FREED_BY_WORKER_BYTES {
+        buffer.into()
+    } else {
+        Bytes::from_owner(FreedByWorker(buffer))
+    }
 }
 
 #[cfg(test)]

@@ -59,7 +59,11 @@ impl KvClient {
         let call = witness.called(&asked);
         let pieces = self.channel.pieces(|node| async move {
             let mut pieces = node.range_stream(request).await?;
-            Ok(std::iter::from_fn(move || pieces.next_piece()?.range_response))
+            let mut read = Vec::new();
+            while let Some(piece) = pieces.next_piece().await? {
+                read.extend(piece.range_response);
+            }
+            Ok(read.into_iter())
         });
         let pieces = pieces.await.inspect_err(|error| witness.told(call, Some(error)))?;
         Ok(GetStreamResponse { pieces, witness, asked, call })

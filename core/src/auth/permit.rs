@@ -116,28 +116,46 @@ impl Table {
         id: i64,
     ) -> Result<(), ClientError> {
         let Some(lease) = leases.get(id) else { return Ok(()) };
-        self.permit_keys(who, Access::Write, lease.keys())
+        self.permit_keys(who, Access::Write, |start| lease.first_key_from(start))
     }
 
     /// Permits to list the keys of a lease.
+    pub fn permit_lease_read(&self, who: &Principal, lease: &lease::Lease) -> Result<(), ClientError> {
+        self.permit_keys(who, Access::Read, |start| lease.first_key_from(start))
+    }
+
+    /// Permits to list these keys of a lease, which may be in any order. Visits each unless the user is root.
     pub fn permit_lease_keys<'a>(
         &self,
         who: &Principal,
-        keys: impl Iterator<Item = &'a Bytes>,
-    ) -> Result<(), ClientError> {
-        self.permit_keys(who, Access::Read, keys)
-    }
-
-    fn permit_keys<'a>(
-        &self,
-        who: &Principal,
-        access: Access,
         mut keys: impl Iterator<Item = &'a Bytes>,
     ) -> Result<(), ClientError> {
         if self.permit_admin(who).is_ok() {
             return Ok(());
         }
-        keys.try_for_each(|key| self.permit(who, access, key, &Bytes::new()))
+        keys.try_for_each(|key| self.permit(who, Access::Read, key, &Bytes::new()))
+    }
+
+    /// Checks one key for each granted interval and skips the other keys in it, so the cost does not grow with a lease.
+    /// `first_from` returns the first key at or after its argument.
+    fn permit_keys<'a>(
+        &self,
+        who: &Principal,
+        access: Access,
+        first_from: impl Fn(&[u8]) -> Option<&'a Bytes>,
+    ) -> Result<(), ClientError> {
+        if self.permit_admin(who).is_ok() {
+            return Ok(());
+        }
+        let mut next = first_from(&[]);
+        while let Some(key) = next {
+            self.permit(who, access, key, &Bytes::new())?;
+            let roles =
+                self.user(&who.name).into_iter().flat_map(User::roles).filter_map(|role| self.role(role));
+            next = ranges::end_around(roles.map(|role| role.granted(access)), key)
+                .and_then(|end| first_from(end));
+        }
+        Ok(())
     }
 
     pub fn permit_read(&self, who: &Principal, key: &Bytes, range_end: &Bytes) -> Result<(), ClientError> {

@@ -224,3 +224,29 @@ fn a_lease_needs_the_permissions_of_its_keys() {
     }
     assert_eq!(table.permit_lease_change(&ann, &leases, 3), Ok(()), "the lease does not exist");
 }
+
+#[test]
+fn checking_a_lease_by_intervals_equals_checking_each_key() {
+    let mut rng = Rng::from_seed(7);
+    let mut key = || -> Vec<u8> {
+        (0..1 + rng.below(2)).map(|_| [0, b'a', b'b', b'c'][rng.below(4) as usize]).collect()
+    };
+    let mut verdicts = [0; 2];
+    for _ in 0..2000 {
+        let bounds: Vec<_> = (0..4).map(|nth| (key(), if nth == 0 { Vec::new() } else { key() })).collect();
+        let bounds = bounds.iter().filter(|(key, end)| end.is_empty() || end == &[0] || key < end);
+        let grants: Vec<_> = bounds
+            .zip(["r", "s"].iter().cycle())
+            .map(|((key, end), role)| (*role, Type::Readwrite, &key[..], &end[..]))
+            .collect();
+        let (table, mut leases) = (table(&grants), lease::Table::new());
+        leases.grant(1, 10);
+        (0..4).for_each(|_| assert!(leases.attach(1, &key())));
+        let (ann, lease) = (who(&table, "ann"), leases.get(1).unwrap());
+        let expected = table.permit_lease_keys(&ann, lease.keys());
+        assert_eq!(table.permit_lease_read(&ann, lease), expected, "{grants:?} {lease:?}");
+        assert_eq!(table.permit_lease_change(&ann, &leases, 1), expected);
+        verdicts[usize::from(expected.is_ok())] += 1;
+    }
+    assert!(verdicts.iter().all(|count| *count > 100), "{verdicts:?}");
+}

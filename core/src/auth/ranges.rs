@@ -64,6 +64,13 @@ impl Ranges {
     }
 }
 
+/// The furthest end of the intervals that contain `key`. `None` if one has no end, or none contains it.
+pub fn end_around<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Bytes> {
+    let mut ends = sets.filter_map(|set| set.around(key)).map(|interval| interval.end.as_ref());
+    let first = ends.next()??;
+    ends.try_fold(first, |furthest, end| Some(furthest.max(end?)))
+}
+
 /// Whether every key of the interval is in one of the sets. As in etcd, an empty interval is covered if one interval
 /// holds both its ends.
 pub fn cover<'a, I: Iterator<Item = &'a Ranges>>(sets: impl Fn() -> I, wanted: &KeyRange) -> bool {

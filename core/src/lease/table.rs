@@ -36,6 +36,11 @@ impl Lease {
         }
         keys.map(|(key, ())| key)
     }
+
+    /// The first attached key at or after `start`. O(log n).
+    pub fn first_key_from(&self, start: &[u8]) -> Option<&Bytes> {
+        self.keys.nth(self.keys.rank(|key: &Bytes| key[..] < *start)).map(|(key, ())| key)
+    }
 }
 
 /// All leases, ascending by id; ids may be negative. Clones share everything.

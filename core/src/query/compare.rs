@@ -1,4 +1,5 @@
 //! Evaluates the compares of a transaction.
+use super::Pace;
 use crate::{
     KeyRange, SeededBug, SeededBugs,
     store::{Keyspace, Record},
@@ -59,6 +60,23 @@ impl Comparing {
 /// Evaluates a compare in one piece.
 pub(super) fn holds(keyspace: &Keyspace, guard: &Compare, bugs: SeededBugs) -> bool {
     Comparing::new(guard).step(keyspace, guard, bugs, &mut { usize::MAX }).expect("the budget is unlimited")
+}
+
+/// Evaluates a compare of a read-only transaction.
+pub(super) async fn evaluate(keyspace: &Keyspace, guard: &Compare, pace: &mut Pace) -> bool {
+    pace.spend(1, 0).await;
+    let mut is_empty = true;
+    for pair in keyspace.range(&KeyRange::new(guard.key.clone(), guard.range_end.clone()), 0) {
+        pace.spend(1, if reads_value(guard) { pair.value_len() } else { 0 }).await;
+        if reads_value(guard) {
+            pace.before_value(pair).await;
+        }
+        if !holds_for(guard, Some(pair)) {
+            return false;
+        }
+        is_empty = false;
+    }
+    !is_empty || holds_for_none(guard)
 }
 
 fn reads_value(guard: &Compare) -> bool {

@@ -1,5 +1,5 @@
-//! Estimates of the memory that a request needs while it is served, in bytes. They read no value.
-use super::range::{self, Order};
+//! Estimates of what a request costs, from the counts in the trees. They read no value.
+use super::{range, sort::Order};
 use crate::{KeyRange, store::Keyspace};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, TxnRequest, request_op::Request};
 
@@ -8,40 +8,79 @@ const PAIR: u64 = 160;
 /// A deleted key beside its bytes: the tombstone, its entries in the trees, and the event.
 const TOMBSTONE: u64 = 300;
 
-/// The cost of a range that is answered at once.
-pub fn of_range(keyspace: &Keyspace, request: &RangeRequest) -> u64 {
+/// The records that a range is expected to visit. O(log n). Too low only for a page of a past revision with many
+/// versions between its pairs.
+pub fn visits_of_range(keyspace: &Keyspace, request: &RangeRequest) -> usize {
+    if request.range_end.is_empty() {
+        return 1;
+    }
+    let (order, interval) = (Order::of(request), range::interval(request));
+    let is_in_order = order.is_natural() || !order.was_asked_for || range::walks_backwards(keyspace, request);
+    let page = match range::limit(request).filter(|_| is_in_order && !range::has_filters(request)) {
+        _ if request.count_only => 0,
+        Some(limit) => limit,
+        None => usize::MAX,
+    };
+    if keyspace.is_newest(request.revision) {
+        return page.min(keyspace.count(&interval, 0));
+    }
+    // The count takes back the later changes, or walks the interval.
+    page.saturating_add(keyspace.changes_after(request.revision)).min(keyspace.span(&interval))
+}
+
+/// Whether the compares and the dearer branch of a read-only transaction are expected to visit at most `most` records.
+pub fn is_txn_within(keyspace: &Keyspace, request: &TxnRequest, most: usize) -> bool {
+    let mut compares = request.compare.iter().map(|guard| match guard.range_end.is_empty() {
+        true => 1,
+        false => keyspace.count(&KeyRange::new(guard.key.clone(), guard.range_end.clone()), 0).max(1),
+    });
+    let Some(left) = compares.try_fold(most, usize::checked_sub) else { return false };
+    [&request.success, &request.failure].into_iter().all(|branch| {
+        let mut visits = branch.iter().map(|op| match &op.request {
+            Some(Request::RequestRange(range)) => visits_of_range(keyspace, range).max(1),
+            _ => 1,
+        });
+        visits.try_fold(left, usize::checked_sub).is_some()
+    })
+}
+
+/// The memory in bytes for a range whose response is held as a whole. Extrapolated from at most `samples` records.
+pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> u64 {
     if request.count_only {
         return 0;
     }
-    let interval = KeyRange::new(request.key.clone(), request.range_end.clone());
     let limit = range::limit(request).unwrap_or(usize::MAX);
-    let visited = if Order::of(request).is_natural() { limit } else { usize::MAX };
-    let found = keyspace.range(&interval, request.revision).filter(|record| range::passes(request, record));
+    let is_page = Order::of(request).is_natural() && !range::has_filters(request);
+    let among = if is_page && keyspace.is_newest(request.revision) { limit } else { usize::MAX };
     let (mut total, mut longest) = (0, 0);
-    for record in found.take(visited) {
-        let len = record.encoded_len(request.keys_only) as u64 + PAIR;
-        (total, longest) = (total + len, longest.max(len));
+    for (record, weight) in keyspace.sample(&range::interval(request), request.revision, among, samples) {
+        if range::passes(request, record) {
+            let len = record.encoded_len(request.keys_only) as u64 + PAIR;
+            (total, longest) = (total + len * weight as u64, longest.max(len));
+        }
     }
     // Any of the pairs may be among the first of another order.
     total.min(longest.saturating_mul(limit as u64))
 }
 
-pub fn of_delete(keyspace: &Keyspace, request: &DeleteRangeRequest) -> u64 {
+/// Like [`of_range`], for a delete.
+pub fn of_delete(keyspace: &Keyspace, request: &DeleteRangeRequest, samples: usize) -> u64 {
     let interval = KeyRange::new(request.key.clone(), request.range_end.clone());
     let key = keyspace.range(&interval, 0).next().map_or(0, |first| first.key().len() as u64);
     let tombstones = keyspace.count(&interval, 0) as u64 * (TOMBSTONE + key);
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
     let read = RangeRequest { key, range_end, count_only: !request.prev_kv, ..RangeRequest::default() };
-    tombstones + of_range(keyspace, &read)
+    tombstones + of_range(keyspace, &read, samples)
 }
 
-/// The higher cost of the two branches.
-pub fn of_txn(keyspace: &Keyspace, request: &TxnRequest) -> u64 {
+/// Like [`of_range`], for the dearer branch. The operations share the samples; each gets at least one.
+pub fn of_txn(keyspace: &Keyspace, request: &TxnRequest, samples: usize) -> u64 {
+    let samples = samples / (request.success.len() + request.failure.len()).max(1);
     let branches = [&request.success, &request.failure].map(|branch| {
         let costs = branch.iter().map(|op| match &op.request {
-            Some(Request::RequestRange(range)) => of_range(keyspace, range),
-            Some(Request::RequestDeleteRange(delete)) => of_delete(keyspace, delete),
-            Some(Request::RequestTxn(txn)) => of_txn(keyspace, txn),
+            Some(Request::RequestRange(range)) => of_range(keyspace, range, samples),
+            Some(Request::RequestDeleteRange(delete)) => of_delete(keyspace, delete, samples),
+            Some(Request::RequestTxn(txn)) => of_txn(keyspace, txn, samples),
             Some(Request::RequestPut(_)) | None => 0,
         });
         costs.sum()

@@ -1,14 +1,12 @@
 //! The answer to a range in its encoding, written once and without messages in between.
-use super::{Pieces, ahead::ahead, range};
-use crate::{
-    ClientError, View,
-    store::{EncodedKv, Record, field_len},
-};
-use alloc::{boxed::Box, vec, vec::Vec};
+use super::{Pace, Pieces};
+use crate::store::{EncodedKv, Keyspace, Record, field_len};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::{
     Message as _,
     etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader},
+    mvccpb::KeyValue,
 };
 
 /// The length of a full chunk: a multiple of the usual HTTP/2 frame.
@@ -18,33 +16,55 @@ pub(super) const SHARED_BYTES: usize = 16 * 1024;
 /// The room for what ends a full chunk: a pair without its value, or with a small one.
 const SPARE_BYTES: usize = SHARED_BYTES + 4096;
 
-/// A form of the answer to a range.
-pub trait RangeAnswer: Default + Send {
-    /// [`ClientError::FutureRev`] or [`ClientError::Compacted`] if the revision cannot be read.
-    fn read(view: &View, request: &RangeRequest) -> Result<Self, ClientError>;
-    /// Adds the next piece of a [`divisible`](super::divisible) range.
-    fn add_piece(&mut self, pieces: &mut Pieces);
-    fn set_header(&mut self, header: Option<ResponseHeader>);
-    /// This answer, if it can leave pieces to be read while it is sent.
-    fn as_encoded(&mut self) -> Option<&mut EncodedRange> {
-        None
-    }
+/// A form of the response to a range.
+pub trait RangeAnswer: Default + Send + 'static {
+    const READS_VALUES: bool = true;
+    /// Reserves memory for up to `pairs` pairs like `first`.
+    fn expect(&mut self, _pairs: usize, _first: &Record, _keys_only: bool) {}
+    /// Returns the length of the pair's encoding.
+    fn add_pair(&mut self, record: &Record, keys_only: bool) -> usize;
+    /// Follows the last pair.
+    fn end(&mut self, more: bool, count: i64);
+    fn set_header(&mut self, _header: Option<ResponseHeader>) {}
 }
 
 impl RangeAnswer for RangeResponse {
-    fn read(view: &View, request: &RangeRequest) -> Result<RangeResponse, ClientError> {
-        range::range(view, request)
+    fn expect(&mut self, pairs: usize, _first: &Record, _keys_only: bool) {
+        // The number is only an upper bound.
+        self.kvs.reserve_exact(pairs.min(CHUNK_BYTES / size_of::<KeyValue>()));
     }
 
-    fn add_piece(&mut self, pieces: &mut Pieces) {
-        let Some(piece) = pieces.next_piece() else { return };
-        let mut kvs = core::mem::take(&mut self.kvs);
-        kvs.extend(piece.kvs);
-        *self = RangeResponse { kvs, ..piece };
+    fn add_pair(&mut self, record: &Record, keys_only: bool) -> usize {
+        let kv = if keys_only { record.to_kv_without_value() } else { record.to_kv() };
+        let len = kv.encoded_len();
+        self.kvs.push(kv);
+        len
+    }
+
+    fn end(&mut self, more: bool, count: i64) {
+        (self.more, self.count) = (more, count);
     }
 
     fn set_header(&mut self, header: Option<ResponseHeader>) {
         self.header = header;
+    }
+}
+
+/// The length of an encoding without its header.
+#[derive(Default)]
+struct Length(usize);
+
+impl RangeAnswer for Length {
+    const READS_VALUES: bool = false;
+
+    fn add_pair(&mut self, record: &Record, keys_only: bool) -> usize {
+        let len = field_len(record.encoded_len(keys_only));
+        self.0 += len;
+        len
+    }
+
+    fn end(&mut self, more: bool, count: i64) {
+        self.0 += RangeResponse { more, count, ..RangeResponse::default() }.encoded_len();
     }
 }
 
@@ -55,40 +75,68 @@ pub struct EncodedRange {
     /// Full chunks, and shared values.
     chunks: Vec<Bytes>,
     open: Vec<u8>,
-    /// The pieces that are read when their turn comes to be sent, and the length of their encoding.
-    rest: Option<Box<(Pieces, usize)>>,
+    unread: Option<Unread>,
 }
 
-/// The encoding of a range behind its header.
+/// The end of an encoded range, which is read while the response is sent.
 #[derive(Debug)]
-pub struct Chunks {
-    ready: vec::IntoIter<Bytes>,
-    range: EncodedRange,
+pub struct Unread {
+    pieces: Box<Pieces>,
+    len: usize,
 }
 
-impl Iterator for Chunks {
-    type Item = Bytes;
-
-    fn next(&mut self) -> Option<Bytes> {
-        loop {
-            if let Some(chunk) = self.ready.next() {
-                return Some(chunk);
-            }
-            let Some(mut rest) = self.range.rest.take() else {
-                return Some(core::mem::take(&mut self.range.open))
-                    .filter(|open| !open.is_empty())
-                    .map(Bytes::from);
-            };
-            rest.0.encode_next(&mut self.range);
-            self.range.rest = (!rest.0.is_done()).then_some(rest);
-            self.ready = core::mem::take(&mut self.range.chunks).into_iter();
-        }
+impl Unread {
+    /// The next chunks, and what is unread after them.
+    pub async fn read(mut self, pace: &mut Pace) -> (Vec<Bytes>, Option<Unread>) {
+        let piece: EncodedRange = self.pieces.read_next(pace).await;
+        self.len -= piece.encoded_len();
+        (piece.into_chunks().0, (!self.pieces.is_done()).then_some(self))
     }
 }
 
 impl EncodedRange {
-    /// Returns the length of the pair.
-    pub(super) fn pair(&mut self, record: &Record, keys_only: bool) -> usize {
+    /// Reads about `held` bytes of a [`divisible`](super::divisible) range that is not only counted, and measures the
+    /// rest, which is then read `piece_bytes` at a time.
+    pub async fn begin(
+        keyspace: Keyspace,
+        request: RangeRequest,
+        (held, piece_bytes): (usize, usize),
+        pace: &mut Pace,
+    ) -> EncodedRange {
+        let mut pieces = Pieces::new(keyspace, request, usize::MAX, held);
+        let mut answer: EncodedRange = pieces.read_next(pace).await;
+        if !pieces.is_done() {
+            pieces.bytes = usize::MAX;
+            let Length(len) = pieces.clone().read_next(pace).await;
+            pieces.bytes = piece_bytes;
+            answer.unread = Some(Unread { pieces: Box::new(pieces), len });
+        }
+        answer
+    }
+
+    /// The length of the encoding after the header.
+    pub fn encoded_len(&self) -> usize {
+        let unread = self.unread.as_ref().map_or(0, |unread| unread.len);
+        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len() + unread
+    }
+
+    /// The encoding after the header: the chunks that are ready, and the rest.
+    pub fn into_chunks(mut self) -> (Vec<Bytes>, Option<Unread>) {
+        if !self.open.is_empty() {
+            self.chunks.push(self.open.into());
+        }
+        (self.chunks, self.unread)
+    }
+}
+
+impl RangeAnswer for EncodedRange {
+    fn expect(&mut self, pairs: usize, first: &Record, keys_only: bool) {
+        // Most pairs of a range have similar lengths.
+        let expected = field_len(first.encoded_len(keys_only)).saturating_mul(pairs + 1);
+        self.open.reserve(expected.min(CHUNK_BYTES + SPARE_BYTES));
+    }
+
+    fn add_pair(&mut self, record: &Record, keys_only: bool) -> usize {
         let kv = EncodedKv::new(record, keys_only);
         let chunks = &mut self.chunks;
         kv.write(2, &mut self.open, |open, value| {
@@ -110,63 +158,9 @@ impl EncodedRange {
         kv.field_len()
     }
 
-    pub(super) fn end(&mut self, more: bool, count: i64) {
-        // The header stays a message for now.
+    fn end(&mut self, more: bool, count: i64) {
         let end = RangeResponse { more, count, ..RangeResponse::default() };
         end.encode(&mut self.open).expect("a vector grows");
-    }
-
-    /// Ends the answer with these pieces, whose encoding has this length. They are read when they are sent.
-    pub fn end_with(&mut self, pieces: Pieces, len: usize) {
-        self.rest = Some(Box::new((pieces, len)));
-    }
-
-    /// The length of the encoding behind the header.
-    pub fn encoded_len(&self) -> usize {
-        let rest = self.rest.as_ref().map_or(0, |rest| rest.1);
-        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len() + rest
-    }
-
-    pub fn into_chunks(mut self) -> Chunks {
-        Chunks { ready: core::mem::take(&mut self.chunks).into_iter(), range: self }
-    }
-
-    pub fn into_message(mut self) -> RangeResponse {
-        let header = self.header.take();
-        let len = self.encoded_len();
-        let whole = self.into_chunks().collect::<Vec<Bytes>>().concat();
-        assert_eq!(whole.len(), len, "the length is sent before the pairs");
-        let response = RangeResponse::decode(Bytes::from(whole)).expect("it was encoded here");
-        RangeResponse { header, ..response }
-    }
-}
-
-impl RangeAnswer for EncodedRange {
-    fn read(view: &View, request: &RangeRequest) -> Result<EncodedRange, ClientError> {
-        view.keyspace.readable(request.revision)?;
-        let found = range::find(&view.keyspace, request);
-        let mut answer = EncodedRange::default();
-        if let Some(first) = found.records.first() {
-            // Most pairs of a range have similar lengths.
-            let expected = field_len(first.encoded_len(request.keys_only)) * (found.records.len() + 1);
-            answer.open.reserve(expected.min(CHUNK_BYTES + SPARE_BYTES));
-        }
-        for record in ahead(found.records.into_iter(), !request.keys_only) {
-            answer.pair(record, request.keys_only);
-        }
-        answer.end(found.more, found.count);
-        Ok(answer)
-    }
-
-    fn add_piece(&mut self, pieces: &mut Pieces) {
-        if self.open.capacity() == 0 {
-            self.open.reserve(CHUNK_BYTES + SPARE_BYTES);
-        }
-        pieces.encode_next(self);
-    }
-
-    fn as_encoded(&mut self) -> Option<&mut EncodedRange> {
-        Some(self)
     }
 
     fn set_header(&mut self, header: Option<ResponseHeader>) {

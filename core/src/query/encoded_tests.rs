@@ -1,5 +1,8 @@
 use super::*;
-use crate::query::{self, testing};
+use crate::{
+    View,
+    query::{self, at_once, testing},
+};
 use proptest::prelude::*;
 
 /// Keys with small and large values, several versions and deletions.
@@ -30,10 +33,14 @@ fn long_keys_do_not_pile_up_in_the_open_chunk() {
     view.keyspace = store.keyspace().clone();
     let mut answer = EncodedRange::default();
     for _ in 0..3 {
-        answer.pair(view.keyspace.get(&key, 0).expect("it was put"), true);
+        answer.add_pair(view.keyspace.get(&key, 0).expect("it was put"), true);
         assert!(answer.open.len() < CHUNK_BYTES);
     }
     assert!(answer.encoded_len() > 3 * key.len());
+}
+
+fn chunks(view: &View, request: &RangeRequest) -> Vec<Bytes> {
+    at_once(query::read::<EncodedRange>(&view.keyspace, request, &mut Pace::unlimited())).into_chunks().0
 }
 
 fn request() -> impl Strategy<Value = RangeRequest> {
@@ -71,31 +78,7 @@ proptest! {
         for request in requests {
             let message = query::range(&view, &request).expect("readable");
             let expected = RangeResponse { header: None, ..message.clone() }.encode_to_vec();
-            let encoded = EncodedRange::read(&view, &request).expect("readable");
-            prop_assert!(encoded.into_chunks().flatten().collect::<Vec<u8>>() == expected, "{request:?}");
-            if query::divisible(&request).is_err() {
-                continue;
-            }
-            let mut pieces = Pieces::new(&view, request.clone(), 7, 20_000).expect("readable");
-            let (mut sliced, mut joined) = (EncodedRange::default(), RangeResponse::default());
-            while !pieces.is_done() {
-                sliced.add_piece(&mut pieces);
-            }
-            prop_assert!(sliced.into_chunks().flatten().collect::<Vec<u8>>() == expected, "{request:?} in slices");
-            let mut pieces = Pieces::new(&view, request.clone(), 7, 20_000).expect("readable");
-            while !pieces.is_done() {
-                joined.add_piece(&mut pieces);
-            }
-            prop_assert_eq!(joined, message.clone());
-            if !request.count_only {
-                let pieces = Pieces::new(&view, request.clone(), 7, 20_000).expect("readable");
-                let (mut measured, mut len, mut streamed) = (pieces.clone(), 0, EncodedRange::default());
-                while !measured.is_done() {
-                    len += measured.measure_next();
-                }
-                streamed.end_with(pieces, len);
-                prop_assert_eq!(streamed.into_message(), RangeResponse { header: None, ..message });
-            }
+            prop_assert!(chunks(&view, &request).concat() == expected, "{request:?}");
         }
     }
 }
@@ -104,7 +87,7 @@ proptest! {
 fn chunks_are_full_frames_and_large_values_are_not_copied() {
     let view = view();
     let request = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
-    let chunks = EncodedRange::read(&view, &request).expect("readable").into_chunks().collect::<Vec<Bytes>>();
+    let chunks = chunks(&view, &request);
     let shared =
         |chunk: &&Bytes| view.keyspace.get(b"k07", 0).is_some_and(|record| record.value() == &chunk[..]);
     assert!(chunks.iter().any(|chunk| shared(&chunk)));

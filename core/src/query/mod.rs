@@ -1,16 +1,19 @@
 //! Reads on a [`View`](crate::View): Range, read-only transactions and HashKV, as functions of the request and a
 //! frozen state.
 //!
-//! They run on the caller's task and know nothing of quorums: for a linearizable read the caller first waits for a
+//! They run in slices ([`Pace`]) and know nothing of threads or quorums: for a linearizable read the caller first waits for a
 //! view that is new enough. Responses have only the revision in their header.
 mod ahead;
 mod compare;
 pub mod cost;
 mod encoded;
 mod hash;
+mod pace;
 mod pieces;
 mod plan;
 mod range;
+mod scan;
+mod sort;
 #[cfg(test)]
 mod testing;
 mod txn;
@@ -18,13 +21,14 @@ mod txn;
 #[allow(unused_imports)]
 pub(crate) use compare::Comparing;
 pub(crate) use plan::{Plan, Step, readable_in_txn};
-pub use range::range_in;
+pub(crate) use range::range_in;
 
-pub use encoded::{Chunks, EncodedRange, RangeAnswer};
+pub use encoded::{EncodedRange, RangeAnswer, Unread};
 pub use hash::Hashing;
+pub use pace::{Pace, PageCache, Progress, Sliced, at_once};
 pub use pieces::{Pieces, divisible, streamable};
-pub use range::range;
-pub use txn::txn;
+pub use range::{get, range, read};
+pub use txn::{read_txn, txn};
 
 use detcd_proto::etcdserverpb::ResponseHeader;
 

@@ -1,17 +1,14 @@
-//! Answers a range in pieces (RangeStream), so that a large one neither fills the memory nor blocks the caller's
-//! thread.
+//! Answers a range in pieces, so that a large response is never in memory as a whole.
 //!
 //! All pieces come from one frozen state. Together they are the response of [`range`](super::range).
-use super::{ahead::ahead, encoded::EncodedRange, header, range};
-use crate::{
-    ClientError, KeyRange, View,
-    store::{Keyspace, Record, field_len},
-};
-use alloc::vec::Vec;
+use super::{Pace, RangeAnswer, header, range, scan, sort::Order};
+use crate::{ClientError, KeyRange, store::Keyspace};
+use alloc::vec;
 use bytes::Bytes;
 use detcd_proto::{
     Message,
     etcdserverpb::{RangeRequest, RangeResponse, range_request::SortOrder},
+    mvccpb::KeyValue,
 };
 
 /// The remaining pieces of one range.
@@ -21,21 +18,21 @@ pub struct Pieces {
     request: RangeRequest,
     /// The remaining interval; none once the last piece was returned.
     rest: Option<KeyRange>,
-    /// The rest of a range that had to be sorted as a whole.
-    sorted: Option<RangeResponse>,
+    /// For a range that had to be sorted as a whole: the remaining pairs, and the other fields of the last piece.
+    sorted: Option<(vec::IntoIter<KeyValue>, RangeResponse)>,
     /// The number of pairs still to return.
     wanted: usize,
     given: usize,
     /// The maximum of pairs in the next piece. Grows while pieces are small.
     pairs_max: usize,
     /// A piece ends once its pairs have this many bytes.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// Whether the first pairs are known before the whole range was read. [`ClientError::StreamSorted`] or
 /// [`ClientError::StreamFiltered`] if not.
 pub fn divisible(request: &RangeRequest) -> Result<(), ClientError> {
-    if !range::Order::of(request).is_natural() {
+    if !Order::of(request).is_natural() {
         Err(ClientError::StreamSorted)
     } else if range::has_filters(request) {
         Err(ClientError::StreamFiltered)
@@ -51,31 +48,13 @@ pub fn streamable(request: &RangeRequest) -> Result<(), ClientError> {
 }
 
 impl Pieces {
-    /// Pieces of about `bytes` bytes for a [`streamable`] range; the first has at most `pairs_max` pairs.
-    /// [`ClientError::FutureRev`] or [`ClientError::Compacted`] as for every range.
-    pub fn new(
-        view: &View,
-        request: RangeRequest,
-        pairs_max: usize,
-        bytes: usize,
-    ) -> Result<Pieces, ClientError> {
-        view.keyspace.readable(request.revision)?;
-        let rest = Some(KeyRange::new(request.key.clone(), request.range_end.clone()));
-        let wanted = range::limit(&request).unwrap_or(usize::MAX);
+    /// Pieces of about `bytes` bytes for a [`streamable`] range at a readable revision. The first has at most `pairs_max`
+    /// pairs.
+    pub fn new(keyspace: Keyspace, request: RangeRequest, pairs_max: usize, bytes: usize) -> Pieces {
+        let (rest, wanted) = (Some(range::interval(&request)), range::limit(&request).unwrap_or(usize::MAX));
         // Only the last piece may be empty.
         let (pairs_max, bytes) = (pairs_max.max(1), bytes.max(1));
-        let is_natural = range::Order::of(&request).is_natural();
-        let sorted = (!is_natural).then(|| range::range_in(&view.keyspace, &request));
-        Ok(Pieces {
-            keyspace: view.keyspace.clone(),
-            request,
-            rest,
-            sorted,
-            wanted,
-            given: 0,
-            pairs_max,
-            bytes,
-        })
+        Pieces { keyspace, request, rest, sorted: None, wanted, given: 0, pairs_max, bytes }
     }
 
     pub fn is_done(&self) -> bool {
@@ -83,110 +62,60 @@ impl Pieces {
     }
 
     /// Only the last piece has a header, the count, and whether the limit left pairs out.
-    pub fn next_piece(&mut self) -> Option<RangeResponse> {
-        let rest = self.rest.take()?;
-        if self.request.count_only {
-            return Some(range::range_in(&self.keyspace, &self.request));
+    pub async fn next_piece(&mut self, pace: &mut Pace) -> Option<RangeResponse> {
+        self.rest.as_ref()?;
+        if Order::of(&self.request).is_natural() && !self.request.count_only {
+            return Some(self.read_next(pace).await);
         }
-        if let Some(mut whole) = self.sorted.take() {
-            let mut bytes = 0;
-            let full = whole.kvs.iter().position(|kv| {
-                bytes += kv.encoded_len();
-                bytes >= self.bytes
-            });
-            let len = full.map_or(whole.kvs.len(), |last| last + 1);
-            if len == whole.kvs.len() {
-                return Some(whole);
+        let (mut pairs, last) = match self.sorted.take() {
+            Some(sorted) => sorted,
+            None => {
+                let mut whole: RangeResponse = range::read(&self.keyspace, &self.request, pace).await;
+                (core::mem::take(&mut whole.kvs).into_iter(), whole)
             }
-            let behind = whole.kvs.split_off(len);
-            let kvs = core::mem::replace(&mut whole.kvs, behind);
-            (self.rest, self.sorted) = (Some(rest), Some(whole));
-            return Some(RangeResponse { kvs, ..RangeResponse::default() });
-        }
-        let mut kvs = Vec::new();
-        let pair = if self.request.keys_only { Record::to_kv_without_value } else { Record::to_kv };
-        let end = self.visit(rest, true, |record| {
-            let kv = pair(record);
-            let len = kv.encoded_len();
-            kvs.push(kv);
-            len
-        });
-        Some(match end {
-            None => RangeResponse { kvs, ..RangeResponse::default() },
-            Some(Summary { more, count }) => {
-                RangeResponse { header: header(self.keyspace.revision()), kvs, more, count }
-            }
-        })
-    }
-
-    /// Adds the next piece of a [`divisible`] range.
-    pub(super) fn encode_next(&mut self, into: &mut EncodedRange) {
-        let Some(rest) = self.rest.take() else { return };
-        if self.request.count_only {
-            let RangeResponse { more, count, .. } = range::range_in(&self.keyspace, &self.request);
-            return into.end(more, count);
-        }
-        let keys_only = self.request.keys_only;
-        if let Some(Summary { more, count }) = self.visit(rest, true, |record| into.pair(record, keys_only)) {
-            into.end(more, count);
-        }
-    }
-
-    /// Skips the next piece of a [`divisible`] range that is not only counted, and returns the length of its encoding.
-    pub fn measure_next(&mut self) -> usize {
-        let Some(rest) = self.rest.take() else { return 0 };
-        let (keys_only, mut len) = (self.request.keys_only, 0);
-        let end = self.visit(rest, false, |record| {
-            let pair = field_len(record.encoded_len(keys_only));
-            len += pair;
-            pair
-        });
-        let end =
-            end.map(|Summary { more, count }| RangeResponse { more, count, ..RangeResponse::default() });
-        len + end.map_or(0, |end| end.encoded_len())
-    }
-
-    /// Passes the next pairs to `take`, which returns their lengths. `reads`: it reads their values.
-    fn visit(
-        &mut self,
-        rest: KeyRange,
-        reads: bool,
-        mut take: impl FnMut(&Record) -> usize,
-    ) -> Option<Summary> {
-        let most = self.pairs_max.min(self.wanted);
-        let (mut taken, mut bytes) = (0, 0);
-        let records = self.keyspace.range(&rest, self.request.revision);
-        let mut records = ahead(records, reads && !self.request.keys_only);
-        let mut next = records.next();
-        while taken < most
-            && bytes < self.bytes
-            && let Some(record) = next
+        };
+        let (mut kvs, mut bytes) = (vec![], 0);
+        while bytes < self.bytes
+            && let Some(kv) = pairs.next()
         {
-            bytes += take(record);
-            taken += 1;
-            next = records.next();
+            pace.spend(1, 0).await;
+            bytes += kv.encoded_len();
+            kvs.push(kv);
         }
-        let behind = next.map(|record| Bytes::copy_from_slice(record.key()));
+        if pairs.len() == 0 {
+            self.rest = None;
+            return Some(RangeResponse { kvs, ..last });
+        }
+        self.sorted = Some((pairs, last));
+        Some(RangeResponse { kvs, ..RangeResponse::default() })
+    }
+
+    /// The next piece of a [`divisible`] range that is not only counted.
+    pub(super) async fn read_next<A: RangeAnswer>(&mut self, pace: &mut Pace) -> A {
+        let mut piece = A::default();
+        let Some(rest) = self.rest.take() else { return piece };
+        let (at, mut room) = (self.request.revision, self.bytes);
+        let wanted = (self.pairs_max.min(self.wanted), self.request.keys_only);
+        let (taken, left) =
+            scan::add_first(self.keyspace.range(&rest, at), wanted, &mut piece, &mut room, pace).await;
         self.given += taken;
         self.wanted -= taken;
-        if bytes < self.bytes / 2 {
+        if room > self.bytes / 2 {
             self.pairs_max = self.pairs_max.saturating_mul(2);
         }
-        let rest = behind.map(|start| KeyRange { start, end: rest.end });
+        let rest = left.map(|left| KeyRange { start: Bytes::copy_from_slice(left.key()), end: rest.end });
         if self.wanted > 0 && rest.is_some() {
             self.rest = rest;
-            return None;
+            return piece;
         }
-        let more = rest.is_some();
-        let cut = rest.map_or(0, |rest| self.keyspace.count(&rest, self.request.revision));
-        Some(Summary { more, count: (self.given + cut) as i64 })
+        let cut = match &rest {
+            Some(rest) => scan::count(&self.keyspace, rest, at, pace).await,
+            None => 0,
+        };
+        piece.end(rest.is_some(), (self.given + cut) as i64);
+        piece.set_header(header(self.keyspace.revision()));
+        piece
     }
-}
-
-/// The fields of a response that are known only after its last pair.
-struct Summary {
-    more: bool,
-    count: i64,
 }
 
 #[cfg(test)]

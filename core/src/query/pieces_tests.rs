@@ -1,5 +1,9 @@
 use super::*;
-use crate::query::{self, testing};
+use crate::{
+    View,
+    query::{self, at_once, testing},
+};
+use alloc::vec::Vec;
 
 /// Keys `k00` to `k49`, each put three times; every fifth is deleted.
 fn view() -> View {
@@ -25,10 +29,10 @@ fn joined(
     pairs_max: usize,
     bytes: usize,
 ) -> (RangeResponse, Vec<usize>) {
-    let mut pieces = Pieces::new(view, request.clone(), pairs_max, bytes).expect("readable");
+    let mut pieces = Pieces::new(view.keyspace.clone(), request.clone(), pairs_max, bytes);
     let mut whole = RangeResponse::default();
     let mut sizes = Vec::new();
-    while let Some(piece) = pieces.next_piece() {
+    while let Some(piece) = at_once(pieces.next_piece(&mut Pace::unlimited())) {
         assert_eq!(pieces.is_done(), piece.header.is_some(), "the last piece has the header");
         sizes.push(piece.kvs.len());
         whole.header = piece.header;
@@ -101,11 +105,8 @@ fn a_sorted_range_is_sorted_as_a_whole() {
 }
 
 #[test]
-fn unreadable_sorted_and_filtered_ranges_are_rejected() {
-    let view = view();
-    let at = |revision| RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
-    assert_eq!(Pieces::new(&view, at(1000), 1, 1).err(), Some(ClientError::FutureRev));
-    let plain = at(0);
+fn sorted_and_filtered_ranges_are_rejected() {
+    let plain = RangeRequest { key: "k".into(), ..RangeRequest::default() };
     assert_eq!(divisible(&plain), Ok(()));
     assert_eq!(divisible(&RangeRequest { sort_order: 1, ..plain.clone() }), Ok(()));
     for (sort_order, sort_target) in [(2, 0), (0, 1), (1, 4)] {

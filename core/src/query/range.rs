@@ -1,68 +1,150 @@
 //! Range with its options.
-use super::header;
+use super::{
+    Pace, RangeAnswer,
+    ahead::{BATCH, prefetch_heads},
+    at_once, header, scan,
+    sort::{Order, Sorter},
+};
 use crate::{
-    ClientError, KeyRange, View,
+    ClientError, KeyRange, View, meter,
     store::{Keyspace, Record},
 };
 use alloc::vec::Vec;
-use core::cmp::Ordering;
-use detcd_proto::etcdserverpb::{
-    RangeRequest, RangeResponse,
-    range_request::{SortOrder, SortTarget},
-};
+use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, range_request::SortTarget};
 
-/// [`ClientError::FutureRev`] or [`ClientError::Compacted`] if the revision cannot be read.
+/// Readahead pays if a sort by value needs at least one in this many of the stored values.
+const DENSE_ONE_IN: usize = 8;
+
+/// Evaluates a range in one piece. [`ClientError::FutureRev`] or [`ClientError::Compacted`] if the revision cannot be read.
 pub fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, ClientError> {
     view.keyspace.readable(request.revision)?;
     Ok(range_in(&view.keyspace, request))
 }
 
 /// [`range`] for a revision that is known to be readable.
-pub fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
-    let Matches { records, more, count } = find(keyspace, request);
-    let pair = if request.keys_only { Record::to_kv_without_value } else { Record::to_kv };
-    let kvs = records.into_iter().map(pair).collect();
-    RangeResponse { header: header(keyspace.revision()), kvs, more, count }
-}
-
-/// The pairs of a response, in its order.
-pub(super) struct Matches<'a> {
-    pub records: Vec<&'a Record>,
-    pub more: bool,
-    pub count: i64,
-}
-
-pub(super) fn find<'a>(keyspace: &'a Keyspace, request: &RangeRequest) -> Matches<'a> {
-    let interval = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let at = request.revision;
-    if request.count_only {
-        return Matches { records: Vec::new(), more: false, count: keyspace.count(&interval, at) as i64 };
-    }
-
-    let order = Order::of(request);
-    let limit = limit(request);
-    // Like etcd, read one pair more than the limit before sorting, unless the order or a filter needs all.
-    let fetched = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
-    let mut found: Vec<&Record>;
-    if has_filters(request) {
-        found = keyspace.range(&interval, at).filter(|record| passes(request, record)).collect();
-        order.sort(&mut found);
-    } else if order.is_natural() {
-        found = keyspace.range(&interval, at).take(fetched).collect();
-    } else if order.is_by_key() && keyspace.is_newest(at) {
-        found = keyspace.range_backwards(&interval).take(fetched).collect();
+pub(crate) fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
+    if request.range_end.is_empty() {
+        get(keyspace, request)
     } else {
-        let fetched = if order.was_asked_for { usize::MAX } else { fetched };
-        found = keyspace.range(&interval, at).take(fetched).collect();
-        order.sort(&mut found);
+        at_once(read(keyspace, request, &mut Pace::unlimited()))
     }
+}
 
-    // Without filters and limit the whole interval was read.
-    let count =
-        if limit.is_none() && !has_filters(request) { found.len() } else { keyspace.count(&interval, at) };
-    let more = limit.is_some_and(|limit| found.len() > limit);
-    found.truncate(limit.unwrap_or(usize::MAX));
-    Matches { records: found, more, count: count as i64 }
+/// [`read`] for a single key, without a budget.
+pub fn get<A: RangeAnswer>(keyspace: &Keyspace, request: &RangeRequest) -> A {
+    let (mut answer, found) = (A::default(), keyspace.get(&request.key, request.revision));
+    if let Some(record) = found.filter(|record| !request.count_only && passes(request, record)) {
+        answer.expect(1, record, request.keys_only);
+        answer.add_pair(record, request.keys_only);
+    }
+    answer.end(false, found.is_some().into());
+    answer.set_header(header(keyspace.revision()));
+    answer
+}
+
+/// Evaluates a range in slices. Its revision must be readable.
+pub async fn read<A: RangeAnswer>(keyspace: &Keyspace, request: &RangeRequest, pace: &mut Pace) -> A {
+    let (interval, at, mut answer) = (interval(request), request.revision, A::default());
+    let (most, mut room) = (limit(request).unwrap_or(usize::MAX), usize::MAX);
+    let order = Order::of(request);
+    // The count is known if the walk has reached the end of the interval.
+    let (more, count) = if request.count_only {
+        (false, None)
+    } else if !has_filters(request) && (order.is_natural() || walks_backwards(keyspace, request)) {
+        let pairs = if order.descending {
+            keyspace.range_backwards(&interval)
+        } else {
+            keyspace.range(&interval, at)
+        };
+        let (taken, left) =
+            scan::add_first(pairs, (most, request.keys_only), &mut answer, &mut room, pace).await;
+        (left.is_some(), left.is_none().then_some(taken))
+    } else {
+        let Selection { records, more, count } = select(keyspace, request, &interval, pace).await;
+        if let Some(first) = records.first() {
+            answer.expect(records.len(), first, request.keys_only);
+        }
+        for batch in records.chunks(BATCH) {
+            prefetch_heads(batch);
+            meter::records(batch.len());
+            pace.spend(batch.len(), 0).await;
+            scan::add_batch(batch, request.keys_only, &mut answer, &mut room, pace).await;
+        }
+        (more, count)
+    };
+    let count = match count {
+        Some(count) => count,
+        None => scan::count(keyspace, &interval, at, pace).await,
+    };
+    answer.end(more, count as i64);
+    answer.set_header(header(keyspace.revision()));
+    answer
+}
+
+/// The pairs of a sorted or filtered response, in its order.
+struct Selection<'a> {
+    records: Vec<&'a Record>,
+    more: bool,
+    /// The number of pairs in the interval, if all were visited.
+    count: Option<usize>,
+}
+
+async fn select<'a>(
+    keyspace: &'a Keyspace,
+    request: &RangeRequest,
+    interval: &KeyRange,
+    pace: &mut Pace,
+) -> Selection<'a> {
+    let (order, most) = (Order::of(request), limit(request).unwrap_or(usize::MAX));
+    // Like etcd, read one pair more than the limit before sorting, unless the order or a filter needs all.
+    let stops_early = order.is_natural() || !(order.was_asked_for || has_filters(request));
+    let wanted = if stops_early { most.saturating_add(1) } else { usize::MAX };
+    let mut pairs = keyspace.range(interval, request.revision);
+    let is_dense = wanted.min(pairs.keys_max()) >= keyspace.records() / DENSE_ONE_IN;
+    let mut sorter = Sorter::new(order, most);
+    // Files hold cold values by revision. In that order, readahead replaces a page fault for each value.
+    let mut in_file_order =
+        Sorter::new(Order { target: SortTarget::Mod, descending: false, was_asked_for: true }, usize::MAX);
+    let (mut records, mut batch, mut walked, mut matched) = (Vec::new(), Vec::new(), 0, 0);
+    while matched < wanted {
+        scan::next_batch(&mut pairs, wanted - matched, &mut batch, pace).await;
+        if batch.is_empty() {
+            break;
+        }
+        walked += batch.len();
+        for &record in batch.iter().filter(|record| passes(request, record)) {
+            if order.is_natural() {
+                records.push(record);
+            } else if order.target != SortTarget::Value {
+                sorter.add(matched, record, &[], pace).await;
+            } else if record.is_cold() && is_dense {
+                in_file_order.add(matched, record, &[], pace).await;
+            } else {
+                pace.spend(0, record.value_len()).await;
+                pace.before_value(record).await;
+                sorter.add(matched, record, record.value(), pace).await;
+            }
+            matched += 1;
+        }
+    }
+    for entry in in_file_order.finish(pace).await {
+        pace.spend(1, entry.record.value_len()).await;
+        pace.before_value(entry.record).await;
+        sorter.add(entry.nth, entry.record, entry.record.value_with_readahead(), pace).await;
+    }
+    records.extend(sorter.finish(pace).await.iter().map(|entry| entry.record));
+    records.truncate(most);
+    Selection { records, more: matched > most, count: (matched < wanted).then_some(walked) }
+}
+
+/// Whether the order is descending by key, in a state that the tree can walk from its end.
+pub(super) fn walks_backwards(keyspace: &Keyspace, request: &RangeRequest) -> bool {
+    let order = Order::of(request);
+    order.target == SortTarget::Key && order.descending && keyspace.is_newest(request.revision)
+}
+
+pub(super) fn interval(request: &RangeRequest) -> KeyRange {
+    KeyRange::new(request.key.clone(), request.range_end.clone())
 }
 
 /// The maximum number of pairs, if there is one.
@@ -86,57 +168,6 @@ pub(super) fn passes(request: &RangeRequest, record: &Record) -> bool {
         && at_least(request.min_create_revision, record.create_revision())
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct Order {
-    target: SortTarget,
-    descending: bool,
-    /// The request names an order. A target alone sorts too, but only the pairs within the limit.
-    was_asked_for: bool,
-}
-
-impl Order {
-    pub fn of(request: &RangeRequest) -> Order {
-        let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
-        Order {
-            target: SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key),
-            descending: order == SortOrder::Descend,
-            was_asked_for: order != SortOrder::None,
-        }
-    }
-
-    fn is_by_key(self) -> bool {
-        self.target == SortTarget::Key
-    }
-
-    /// Whether this is the keyspace's own order.
-    pub fn is_natural(self) -> bool {
-        self.is_by_key() && !self.descending
-    }
-
-    /// Equal records stay in the order of their keys.
-    fn sort(self, records: &mut [&Record]) {
-        if self.is_natural() {
-            return;
-        }
-        if self.target == SortTarget::Value {
-            // Each value is verified once, and not in every comparison.
-            for record in records.iter() {
-                record.value();
-            }
-        }
-        records.sort_by(|a, b| {
-            let ordering = self.compare(a, b);
-            if self.descending { ordering.reverse() } else { ordering }
-        });
-    }
-
-    fn compare(self, a: &Record, b: &Record) -> Ordering {
-        match self.target {
-            SortTarget::Key => a.key().cmp(b.key()),
-            SortTarget::Version => a.version().cmp(&b.version()),
-            SortTarget::Create => a.create_revision().cmp(&b.create_revision()),
-            SortTarget::Mod => a.mod_revision().cmp(&b.mod_revision()),
-            SortTarget::Value => a.unverified_value().cmp(b.unverified_value()),
-        }
-    }
-}
+#[cfg(test)]
+#[path = "range_tests.rs"]
+mod tests;

@@ -1,5 +1,9 @@
 //! A member's state for tests of reads.
-use crate::{ClusterId, Config, Member, MemberId, state::State};
+use crate::{
+    ClusterId, Config, Member, MemberId,
+    state::State,
+    store::{Holder, Keyspace, Packer, Relocating, Store},
+};
 use alloc::vec::Vec;
 
 /// The state of a new cluster with one member.
@@ -12,4 +16,22 @@ pub fn empty() -> State {
         is_learner: false,
     };
     State::new(&Config::new(me, ClusterId(1), Vec::new()))
+}
+
+/// The same keyspace with all values in a file.
+pub fn cold(keyspace: &Keyspace) -> Keyspace {
+    let (mut packer, mut file) = (Packer::new(true), Vec::new());
+    for record in keyspace.changes(0) {
+        let at = file.len();
+        record.stored_value(&mut file);
+        packer.add(record, &file[at..], at as u64);
+    }
+    let mut store = Store::from_keyspace(keyspace.clone(), crate::SeededBugs::NONE);
+    store.relocate(
+        Holder::Checkpoint,
+        packer.finish(bytes::Bytes::from(file).into()),
+        Relocating { visits: 1, keeps_live: false },
+    );
+    while !store.relocate_step(Holder::Checkpoint, 1000, 0) {}
+    store.keyspace().clone()
 }

@@ -154,8 +154,8 @@ impl Keyspace {
     }
 
     /// The newest pairs of `range`, from the last key to the first.
-    pub fn range_backwards(&self, range: &KeyRange) -> impl Iterator<Item = &Record> {
-        self.history.range_counted(before(range), within(range)).rev().map(|(version, _)| &version.0)
+    pub fn range_backwards(&self, range: &KeyRange) -> Pairs<'_> {
+        Pairs(Inner::Backwards(self.history.range_counted(before(range), within(range))))
     }
 
     /// The number of stored versions in `range`: an upper bound of what any walk over it visits. O(log n).
@@ -166,37 +166,45 @@ impl Keyspace {
     /// The number of pairs that [`Keyspace::range`] gives. Does not visit them in the newest state, nor in one that
     /// few changes have been made to since.
     pub fn count(&self, range: &KeyRange, at: i64) -> usize {
-        if range.is_single() {
-            return usize::from(self.get(&range.start, at).is_some());
-        }
-        let newest = self.history.count_range(before(range), within(range));
-        if self.is_newest(at) {
-            return newest;
-        }
-        let last = if self.bugs.has(SeededBug::PastCountOffByOne) { at + 1 } else { at };
-        let later =
-            self.log.range(|change: &ByRevision| change.0.mod_revision() <= last, |_: &ByRevision| true);
-        let versions = self.history.range(before(range), within(range)).len();
-        if later.len() >= versions {
-            return self.range(range, at).count();
-        }
-        // Take back what happened to each key since, once per key, at its first change after `at`.
-        let (mut deleted, mut added) = (0, 0);
-        for (ByRevision(change), ()) in later.filter(|(change, ())| range.contains(change.0.key())) {
-            if change.version() > 1 && change.create_revision() > at {
-                // The put that created the key came after `at`, too. Seen without a search.
-                continue;
-            }
-            let key = change.key();
-            let (main, sub) = change.revision();
-            let earlier = self.version_upto(key, (main, sub - 1));
-            if earlier.is_some_and(|earlier| earlier.mod_revision() > at) {
-                continue;
-            }
-            deleted += usize::from(earlier.is_some_and(|earlier| !earlier.is_tombstone()));
-            added += usize::from(self.get(key, 0).is_some());
-        }
-        newest + deleted - added
+        let mut counting = Counting::new(self, range, at);
+        while counting.step().is_some() {}
+        counting.count()
+    }
+
+    /// The number of stored changes after revision `at`. O(log n).
+    pub fn changes_after(&self, at: i64) -> usize {
+        self.log_after(at).len()
+    }
+
+    fn log_after(&self, at: i64) -> Iter<'_, ByRevision, ()> {
+        self.log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
+    }
+
+    /// Evenly spaced pairs of `range` at revision `at`, each with the number of pairs that it stands for. Takes `samples`
+    /// searches, and at least one. Only the first `among` pairs count, or stored versions if `at` is in the past.
+    pub fn sample(
+        &self,
+        range: &KeyRange,
+        at: i64,
+        among: usize,
+        samples: usize,
+    ) -> impl Iterator<Item = (&Record, usize)> {
+        let is_newest = self.is_newest(at);
+        let versions = match is_newest {
+            true => self.history.range_counted(before(range), within(range)),
+            false => self.history.range(before(range), within(range)),
+        };
+        let len = versions.len().min(among);
+        // The versions of one key are sampled by the one that is read.
+        let single = range.is_single().then(|| self.get(&range.start, at)).flatten();
+        let stride = len.div_ceil(samples.max(1)).max(1);
+        let spaced = versions.take(if range.is_single() { 0 } else { len }).step_by(stride).enumerate();
+        let spaced = spaced.filter_map(move |(nth, (ByKey(record), _))| {
+            let is_visible = is_newest
+                || self.get(record.key(), at).is_some_and(|visible| visible.revision() == record.revision());
+            is_visible.then_some((record, stride.min(len - nth * stride)))
+        });
+        single.map(|record| (record, 1)).into_iter().chain(spaced)
     }
 
     /// Every change from this revision on, in order. Starts at the compaction bound if `from` is below it: callers
@@ -333,18 +341,112 @@ pub struct Pairs<'a>(Inner<'a>);
 enum Inner<'a> {
     One(Option<&'a Record>),
     Newest(Iter<'a, ByKey, Version>),
+    Backwards(Iter<'a, ByKey, Version>),
     Past(Past<'a>),
+}
+
+impl<'a> Pairs<'a> {
+    /// Advances by one key. Returns its pair, unless it had none at the revision, and the records visited for it. Unlike
+    /// `next`, which skips any number of such keys, this takes O(log n).
+    #[inline]
+    pub fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
+        let pair = match &mut self.0 {
+            Inner::One(record) => record.take()?,
+            Inner::Newest(versions) => &versions.next()?.0.0,
+            Inner::Backwards(versions) => &versions.next_back()?.0.0,
+            Inner::Past(past) => return past.next_key(),
+        };
+        Some((Some(pair), 1))
+    }
+
+    /// An upper bound of the number of keys left.
+    pub fn keys_max(&self) -> usize {
+        match &self.0 {
+            Inner::One(record) => usize::from(record.is_some()),
+            Inner::Newest(versions) | Inner::Backwards(versions) => versions.len(),
+            Inner::Past(past) => past.versions_left(),
+        }
+    }
 }
 
 impl<'a> Iterator for Pairs<'a> {
     type Item = &'a Record;
 
     fn next(&mut self) -> Option<&'a Record> {
-        match &mut self.0 {
-            Inner::One(record) => record.take(),
-            Inner::Newest(versions) => versions.next().map(|(version, _)| &version.0),
-            Inner::Past(past) => past.next(),
+        loop {
+            if let (Some(pair), _) = self.next_key()? {
+                return Some(pair);
+            }
         }
+    }
+}
+
+/// [`Keyspace::count`] in steps.
+pub struct Counting<'a> {
+    count: usize,
+    rest: Uncounted<'a>,
+}
+
+enum Uncounted<'a> {
+    Nothing,
+    Pairs(Pairs<'a>),
+    /// The count is that of the newest state, and the changes after `at` are taken back.
+    Changes {
+        keyspace: &'a Keyspace,
+        range: &'a KeyRange,
+        at: i64,
+        later: Iter<'a, ByRevision, ()>,
+    },
+}
+
+impl<'a> Counting<'a> {
+    pub fn new(keyspace: &'a Keyspace, range: &'a KeyRange, at: i64) -> Counting<'a> {
+        if range.is_single() {
+            return Counting {
+                count: keyspace.get(&range.start, at).iter().count(),
+                rest: Uncounted::Nothing,
+            };
+        }
+        let count = keyspace.history.count_range(before(range), within(range));
+        if keyspace.is_newest(at) {
+            return Counting { count, rest: Uncounted::Nothing };
+        }
+        let later = keyspace.log_after(at + i64::from(keyspace.bugs.has(SeededBug::PastCountOffByOne)));
+        if later.len() >= keyspace.span(range) {
+            return Counting { count: 0, rest: Uncounted::Pairs(keyspace.range(range, at)) };
+        }
+        Counting { count, rest: Uncounted::Changes { keyspace, range, at, later } }
+    }
+
+    /// Does O(log n) work and returns the records visited; `None` when the count is complete.
+    pub fn step(&mut self) -> Option<usize> {
+        match &mut self.rest {
+            Uncounted::Nothing => None,
+            Uncounted::Pairs(pairs) => {
+                let (pair, visits) = pairs.next_key()?;
+                self.count += usize::from(pair.is_some());
+                Some(visits)
+            }
+            Uncounted::Changes { keyspace, range, at, later } => {
+                let (ByRevision(change), ()) = later.next()?;
+                // A key is taken back once, at its first change after `at`. An update of a key that was created after
+                // `at` is seen without a search not to be that change.
+                if !range.contains(change.key()) || (change.version() > 1 && change.create_revision() > *at) {
+                    return Some(1);
+                }
+                let (main, sub) = change.revision();
+                let earlier = keyspace.version_upto(change.key(), (main, sub - 1));
+                if earlier.is_none_or(|earlier| earlier.mod_revision() <= *at) {
+                    self.count += usize::from(earlier.is_some_and(|earlier| !earlier.is_tombstone()));
+                    self.count -= usize::from(keyspace.get(change.key(), 0).is_some());
+                }
+                Some(3)
+            }
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
     }
 }
 
@@ -357,14 +459,15 @@ struct Past<'a> {
 }
 
 impl<'a> Past<'a> {
-    fn next(&mut self) -> Option<&'a Record> {
-        loop {
-            let first = self.peeked.take().or_else(|| self.next_version())?;
-            let found = self.newest_of_run(first).filter(|record| !record.is_tombstone());
-            if found.is_some() {
-                return found;
-            }
-        }
+    fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
+        let left = self.versions_left();
+        let first = self.peeked.take().or_else(|| self.next_version())?;
+        let found = self.newest_of_run(first).filter(|record| !record.is_tombstone());
+        Some((found, (left - self.versions_left()).min(RUN_MAX + 2)))
+    }
+
+    fn versions_left(&self) -> usize {
+        self.versions.len() + usize::from(self.peeked.is_some())
     }
 
     fn next_version(&mut self) -> Option<&'a Record> {

@@ -27,7 +27,7 @@ pub use cold::{ColdRecords, MappedFile, Packer};
 pub use compactions::KeyspaceHash;
 pub use encode::{EncodedKv, field_len};
 pub use hash::Hashing;
-pub use keyspace::Keyspace;
+pub use keyspace::{Counting, Keyspace, Pairs};
 pub use record::{CHANGED_VALUE, Record};
 pub use relocate::{Holder, Relocating};
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};

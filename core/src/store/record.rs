@@ -258,6 +258,11 @@ impl Record {
         value
     }
 
+    /// Like [`Record::value`], for a caller that reads many records by ascending revision.
+    pub fn value_with_readahead(&self) -> &[u8] {
+        self.row(true).map_or_else(|| self.value(), |row| &row.bytes[row.value])
+    }
+
     /// The value for its address, or after it was verified.
     #[inline]
     pub fn unverified_value(&self) -> &[u8] {

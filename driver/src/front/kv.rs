@@ -2,7 +2,7 @@
 //!
 //! Write path: these methods check the shape of a request and the quota, then propose it. Serializable reads use the
 //! latest state of this member; linearizable ones wait for a read index first, except on the only voter.
-use super::answer;
+use super::{answer, reads::Start};
 use crate::{Node, Runtime, Step};
 use detcd_core::{
     ClientError, SeededBug, StateUpdate,
@@ -10,62 +10,43 @@ use detcd_core::{
     command::check,
     query::{self, EncodedRange, Pieces, RangeAnswer, cost},
     quota,
-    state::Tally,
+    store::Keyspace,
 };
 use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, InternalRaftRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RangeStreamResponse, TxnRequest, TxnResponse, alarm_request::AlarmAction,
+    RangeStreamResponse, ResponseHeader, TxnRequest, TxnResponse, alarm_request::AlarmAction,
 };
 use std::sync::Arc;
-
-/// Without a memory limit, an answer of so many slices is not worth a second walk to learn its length.
-const HELD_SLICES: usize = 8;
 
 /// The rest of a streamed range.
 pub struct RangePieces<R: Runtime> {
     node: Node<R>,
-    update: Arc<StateUpdate>,
-    pieces: Pieces,
+    header: Option<ResponseHeader>,
+    /// The first piece, which the call has read.
+    first: Option<RangeResponse>,
+    /// `None` while a piece is read, and for good if that was cancelled.
+    pieces: Option<Pieces>,
 }
 
 impl<R: Runtime> RangePieces<R> {
     /// The next piece. Only the last one has a header, the count and `more`.
-    pub fn next_piece(&mut self) -> Option<RangeStreamResponse> {
-        let mut piece = self.pieces.next_piece()?;
-        if piece.header.is_some() {
-            piece.header = self.node.header(&self.update);
-        }
-        Some(RangeStreamResponse { range_response: Some(piece) })
+    pub async fn next_piece(&mut self) -> Result<Option<RangeStreamResponse>, ClientError> {
+        let piece = match self.first.take() {
+            Some(first) => Some(first),
+            None if self.pieces.as_ref().is_some_and(Pieces::is_done) => None,
+            None => self.read(Start::Brief, true).await?,
+        };
+        let piece = piece.map(|piece| RangeResponse { header: piece.header.and(self.header), ..piece });
+        Ok(piece.map(|piece| RangeStreamResponse { range_response: Some(piece) }))
     }
-}
 
-/// Whether the range may have more than `pairs` pairs, and can be read in slices.
-fn is_large(request: &RangeRequest, pairs: usize) -> bool {
-    let is_short = request.range_end.is_empty() || (1..=pairs as i64).contains(&request.limit);
-    !is_short && !request.count_only && query::divisible(request).is_ok()
-}
-
-/// Reads slice by slice. The result equals that of one read. An encoded answer that has more than `held` bytes leaves the
-/// rest to be read while it is sent.
-async fn gather<R: Runtime, A: RangeAnswer>(rt: &R, mut slices: Pieces, held: usize) -> A {
-    let mut whole = A::default();
-    loop {
-        whole.add_piece(&mut slices);
-        if slices.is_done() {
-            return whole;
-        }
-        rt.yield_now().await;
-        if let Some(encoded) = whole.as_encoded().filter(|encoded| encoded.encoded_len() >= held) {
-            let mut measured = slices.clone();
-            let mut len = measured.measure_next();
-            while !measured.is_done() {
-                rt.yield_now().await;
-                len += measured.measure_next();
-            }
-            encoded.end_with(slices, len);
-            return whole;
-        }
+    async fn read(&mut self, start: Start, is_admitted: bool) -> Result<Option<RangeResponse>, ClientError> {
+        let mut pieces = self.pieces.take().ok_or(ClientError::Timeout)?;
+        let read = |mut pace| async move { (pieces.next_piece(&mut pace).await, pieces) };
+        let (piece, pieces) = self.node.evaluate(start, is_admitted, read).await?;
+        self.pieces = Some(pieces);
+        Ok(piece)
     }
 }
 
@@ -74,71 +55,64 @@ impl<R: Runtime> Node<R> {
         &self,
         request: RangeRequest,
     ) -> impl Future<Output = Result<RangeResponse, ClientError>> + Send {
-        self.answer_range(request)
+        self.answer_range(request, Node::read_whole)
     }
 
-    /// Like [`Node::range`], with the response in its encoding.
+    /// Like [`Node::range`], with the response in its encoding. [`Node::read_chunks`] reads what it leaves unread.
     pub fn range_encoded(
         &self,
         request: RangeRequest,
     ) -> impl Future<Output = Result<EncodedRange, ClientError>> + Send {
-        self.answer_range(request)
+        self.answer_range(request, Node::read_encoded)
     }
 
-    async fn answer_range<A: RangeAnswer>(&self, request: RangeRequest) -> Result<A, ClientError> {
+    async fn answer_range<'a, A: RangeAnswer, F: Future<Output = Result<A, ClientError>>>(
+        &'a self,
+        request: RangeRequest,
+        read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
+    ) -> Result<A, ClientError> {
         if !request.serializable {
             self.require_reader()?;
         }
         check::range(&request)?;
         let asked = self.0.rt.now();
         self.0.rt.note_steps(&[(Step::Receive, asked)]);
-        let outcome = self.read_range(&request).await;
+        let outcome = self.read_range(&request, read_sliced).await;
         self.0.meters.range_requests.of(outcome.is_ok()).observe(self.0.rt.now() - asked);
         outcome
     }
 
-    async fn read_range<A: RangeAnswer>(&self, request: &RangeRequest) -> Result<A, ClientError> {
+    async fn read_range<'a, A: RangeAnswer, F: Future<Output = Result<A, ClientError>>>(
+        &'a self,
+        request: &RangeRequest,
+        read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
+    ) -> Result<A, ClientError> {
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, request)?;
         update.view.auth.permit_current(&who)?;
-        let begun = self.0.rt.now();
-        let limits = &self.config().limits;
-        // Short ranges can have long values.
-        let is_limited = self.config().memory.is_some();
-        let is_sliced = is_large(request, if is_limited { 1 } else { limits.range_slice_pairs });
-        let is_streamed = is_sliced && A::default().as_encoded().is_some();
-        let cost = |keyspace: &_| if is_streamed { 0 } else { cost::of_range(keyspace, request) };
-        let _reserved = self.reserve(cost)?;
-        let answer = if is_sliced {
-            let held = limits.range_slice_bytes * if is_limited { 1 } else { HELD_SLICES };
-            let (pairs, bytes) = (limits.range_slice_pairs, limits.range_slice_bytes);
-            let pieces = Pieces::new(&update.view, request.clone(), pairs, bytes);
-            // In a box, the pieces do not enlarge the future of every small read.
-            match pieces.map(|pieces| Box::pin(gather(&self.0.rt, pieces, held))) {
-                Ok(gathered) => Ok(gathered.await),
-                Err(error) => Err(error),
+        let (begun, header, keyspace) = (self.0.rt.now(), self.header(&update), &update.view.keyspace);
+        let is_get = request.range_end.is_empty() && self.trusts_page_cache(keyspace);
+        let answer = match keyspace.readable(request.revision) {
+            Ok(()) if is_get => Ok(query::get(keyspace, request)),
+            Ok(()) => {
+                // The box keeps the future of a get small.
+                let read = Box::pin(read_sliced(self, keyspace.clone(), request.clone()));
+                // If a long read is the last to hold this state, a worker frees it.
+                drop(update);
+                read.await
             }
-        } else {
-            A::read(&update.view, request)
+            Err(error) => Err(error),
         };
         self.0.meters.ranges.add(1);
         let read = self.0.rt.now();
+        if is_get {
+            self.note_inline_read(read - begun);
+        }
         self.0.rt.note_steps(&[(Step::Read, read)]);
         self.0.meters.range.of(answer.is_ok()).observe(read - begun);
         let mut answer = answer?;
-        answer.set_header(self.header(&update));
+        answer.set_header(header);
         Ok(answer)
-    }
-
-    /// Evaluates a range of a write transaction on the keyspace that its apply captured. The write has taken effect, so
-    /// this is never refused.
-    #[allow(dead_code)]
-    pub(crate) async fn read_deferred(
-        &self,
-        keyspace: detcd_core::store::Keyspace,
-        request: RangeRequest,
-    ) -> Result<RangeResponse, ClientError> {
-        self.offload_admitted(async move { query::range_in(&keyspace, &request) }).await
     }
 
     /// A range in pieces of about the maximum request size, all from the same revision.
@@ -149,12 +123,19 @@ impl<R: Runtime> Node<R> {
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, &request)?;
         update.view.auth.permit_current(&who)?;
-        let is_whole = query::divisible(&request).is_err();
+        let (keyspace, is_whole) = (&update.view.keyspace, query::divisible(&request).is_err());
         let _reserved =
-            self.reserve(|keyspace| if is_whole { cost::of_range(keyspace, &request) } else { 0 })?;
+            self.reserve(
+                |keyspace, samples| if is_whole { cost::of_range(keyspace, &request, samples) } else { 0 },
+            )?;
+        keyspace.readable(request.revision)?;
+        let start = self.start_of_range(keyspace, &request);
         let (pairs, bytes) = (self.config().limits.range_first_pairs, self.config().max_request_bytes);
-        let pieces = Pieces::new(&update.view, request, pairs, bytes)?;
-        Ok(RangePieces { node: self.clone(), update, pieces })
+        let pieces = Some(Pieces::new(keyspace.clone(), request, pairs, bytes));
+        let mut stream =
+            RangePieces { node: self.clone(), header: self.header(&update), first: None, pieces };
+        stream.first = stream.read(start, false).await?;
+        Ok(stream)
     }
 
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse, ClientError> {
@@ -170,7 +151,7 @@ impl<R: Runtime> Node<R> {
     ) -> Result<DeleteRangeResponse, ClientError> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
-        let _reserved = self.reserve(|keyspace| cost::of_delete(keyspace, &request))?;
+        let _reserved = self.reserve(|keyspace, samples| cost::of_delete(keyspace, &request, samples))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         answer!(self.propose(request).await, DeleteRange)
     }
@@ -180,26 +161,36 @@ impl<R: Runtime> Node<R> {
         if is_read_only { self.require_reader() } else { self.require_non_learner() }?;
         self.check_quota(quota::txn_cost(&request)).await?;
         check::txn(&request, self.config().max_txn_ops)?;
-        let _reserved = self.reserve(|keyspace| cost::of_txn(keyspace, &request))?;
+        let _reserved = self.reserve(|keyspace, samples| cost::of_txn(keyspace, &request, samples))?;
         if is_read_only {
-            let (who, update) = self.state_for_read(check::is_serializable(&request)).await?;
-            let begun = self.0.rt.now();
-            let auth = &update.view.auth;
-            let permitted = auth.permit_txn(&who, &update.view.leases, &request);
-            let permitted = permitted.and_then(|()| auth.permit_current(&who));
-            let outcome = permitted.and_then(|()| query::txn(&update.view, &request));
-            let read = self.0.rt.now();
-            self.0.rt.note_steps(&[(Step::Read, read)]);
-            self.0.meters.read_only_txns.of(outcome.is_ok()).observe(read - begun);
-            let mut response = outcome?;
-            let mut tally = Tally::default();
-            tally.txn(&request, &response);
-            self.0.meters.ranges.add(tally.ranges);
-            self.0.meters.txns.add(u64::from(tally.ranges > 1));
-            response.header = self.header(&update);
-            return Ok(response);
+            // The box keeps the future of a write small.
+            return Box::pin(self.read_txn(request)).await;
         }
         answer!(self.propose(InternalRaftRequest { txn: Some(request), ..Default::default() }).await, Txn)
+    }
+
+    async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
+        let (who, update) = self.state_for_read(check::is_serializable(&request)).await?;
+        let (begun, header, view) = (self.0.rt.now(), self.header(&update), &update.view);
+        let (compares, keyspace) = (request.compare.len(), view.keyspace.clone());
+        let permitted = view.auth.permit_txn(&who, &view.leases, &request);
+        let permitted = permitted.and_then(|()| view.auth.permit_current(&who));
+        drop(update);
+        let outcome = async {
+            permitted?;
+            let is_light = cost::is_txn_within(&keyspace, &request, self.config().limits.read_inline_records);
+            let read = |mut pace| async move { query::read_txn(&keyspace, &request, &mut pace).await };
+            self.evaluate(self.start_of(is_light, false), false, read).await?
+        };
+        let outcome = outcome.await;
+        let read = self.0.rt.now();
+        self.0.rt.note_steps(&[(Step::Read, read)]);
+        self.0.meters.read_only_txns.of(outcome.is_ok()).observe(read - begun);
+        let response = outcome?;
+        let ranges = (compares + response.responses.len()) as u64;
+        self.0.meters.ranges.add(ranges);
+        self.0.meters.txns.add(u64::from(ranges > 1));
+        Ok(TxnResponse { header, ..response })
     }
 
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, ClientError> {

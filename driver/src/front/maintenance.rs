@@ -159,7 +159,8 @@ impl<R: Runtime> Node<R> {
     ) -> Result<HashKvResponse, ClientError> {
         let begun = self.0.rt.now();
         let mut hashing = query::Hashing::new(&update.view, revision)?;
-        let mut response = in_slices(self, || hashing.step(self.config().limits.hash_step)).await;
+        let changes = self.config().limits.hash_step;
+        let mut response = in_slices(self, move || hashing.step(changes)).await?;
         self.0.meters.hash_kv.observe(self.0.rt.now() - begun);
         response.header = self.header(update);
         Ok(response)
@@ -172,7 +173,8 @@ impl<R: Runtime> Node<R> {
         let update = self.latest();
         let begun = self.0.rt.now();
         let mut hashing = checkpoint::Hashing::new(update.view.clone(), &update.log_position);
-        let hash = in_slices(self, || hashing.step(self.config().limits.hash_step)).await;
+        let changes = self.config().limits.hash_step;
+        let hash = in_slices(self, move || hashing.step(changes)).await?;
         self.0.meters.hash.observe(self.0.rt.now() - begun);
         let header = self.header(&update);
         Ok(HashResponse { header, hash })

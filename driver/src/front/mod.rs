@@ -10,6 +10,7 @@ mod local_client;
 pub mod lock;
 pub mod maintenance;
 pub mod peer;
+mod reads;
 pub mod renewal_dispatch;
 pub mod renewals;
 pub mod snapshot;
@@ -32,22 +33,28 @@ pub(crate) use answer;
 /// Long work lets other tasks run after this time.
 const SLICE_TIME: Span = Span(500_000);
 
-/// Repeats a short step until it returns a result, and lets other tasks on this thread run in between. Also counts steps:
-/// one can take longer than expected, and the clock of a simulation stands still.
-async fn in_slices<R: Runtime, T>(node: &Node<R>, mut step: impl FnMut() -> Option<T>) -> T {
-    let rt = &node.0.rt;
-    loop {
-        let begun = rt.now();
-        for _ in 0..node.config().limits.steps {
-            if let Some(done) = step() {
-                return done;
+/// Repeats a short step on the worker pool until it returns a result, and yields in between. Also counts steps: one can
+/// take longer than expected, and the clock of a simulation may stand still.
+async fn in_slices<R: Runtime, T: Send + 'static>(
+    node: &Node<R>,
+    mut step: impl FnMut() -> Option<T> + Send + 'static,
+) -> Result<T, ClientError> {
+    let (rt, steps) = (node.0.rt.clone(), node.config().limits.steps);
+    let slices = async move {
+        loop {
+            let begun = rt.now();
+            for _ in 0..steps {
+                if let Some(done) = step() {
+                    return done;
+                }
+                if rt.now() - begun >= SLICE_TIME {
+                    break;
+                }
             }
-            if rt.now() - begun >= SLICE_TIME {
-                break;
-            }
+            rt.yield_now().await;
         }
-        rt.yield_now().await;
-    }
+    };
+    node.offload(slices).await
 }
 
 impl<R: Runtime> Node<R> {

@@ -38,10 +38,10 @@ impl<R: Runtime> Node<R> {
         let begun = self.0.rt.now();
         let update = self.latest();
         let version = update.view.storage_version().unwrap_or_default().to_string();
-        let mut planning = Planning::new(update.view.clone(), &update.log_position);
+        let mut planning = Some(Planning::new(update.view.clone(), &update.log_position));
         let rows = self.config().limits.layout_step;
-        in_slices(self, || (!planning.step(rows)).then_some(())).await;
-        let image = planning.finish();
+        let step = move || planning.take_if(|planning| !planning.step(rows)).map(Planning::finish);
+        let image = in_slices(self, step).await?;
         let total = image.len();
         self.0.rt.log(
             Level::Info,
@@ -63,7 +63,7 @@ impl<R: Runtime> Node<R> {
 }
 
 impl<R: Runtime> SnapshotPieces<R> {
-    /// The next piece of the file. The last piece is the SHA-256 digest of the file.
+    /// The next piece of the file. The last piece is the SHA-256 digest of the file. May wait for the disk.
     pub fn next_piece(&mut self) -> Option<SnapshotResponse> {
         let digest = self.digest.as_mut()?;
         if self.written.is_empty() {

@@ -8,6 +8,7 @@ use crate::log::fatal;
 use bytes::Bytes;
 use detcd_driver::Fault;
 use std::{
+    cell::Cell,
     ffi::{c_int, c_void},
     fs::File,
     io::{self, PipeReader, PipeWriter, Read as _},
@@ -130,6 +131,39 @@ pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     Ok(Bytes::from_owner(Mapping { slot, address: address.cast_const().cast(), len }))
 }
 
+/// Whether all pages of these bytes are in the page cache, by `mincore(2)`. False if that fails.
+pub fn is_resident(mapped: &[u8]) -> bool {
+    const PAGES: usize = 64;
+    // SAFETY: the call has no preconditions.
+    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("pages have a size");
+    let end = mapped.as_ptr_range().end.addr();
+    (mapped.as_ptr().addr() / page * page..end).step_by(PAGES * page).all(|start| {
+        let (len, mut states) = ((end - start).min(PAGES * page), [1u8; PAGES]);
+        // SAFETY: the call reads no memory, and writes one byte for each of at most `PAGES` pages.
+        let failed =
+            unsafe { libc::mincore(ptr::without_provenance_mut(start), len, states.as_mut_ptr().cast()) };
+        failed == 0 && states.iter().all(|state| state & 1 == 1)
+    })
+}
+
+/// Whether this thread has waited for the disk in a page fault since its previous call. Outside Linux, any thread counts.
+pub fn had_major_fault() -> bool {
+    #[cfg(target_os = "linux")]
+    const WHO: c_int = libc::RUSAGE_THREAD;
+    #[cfg(not(target_os = "linux"))]
+    const WHO: c_int = libc::RUSAGE_SELF;
+    thread_local! {
+        static FAULTS: Cell<libc::c_long> = const { Cell::new(0) };
+    }
+    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call only writes to `usage`, for which zeros are valid too.
+    let faults = unsafe {
+        libc::getrusage(WHO, usage.as_mut_ptr());
+        usage.assume_init().ru_majflt
+    };
+    FAULTS.replace(faults) != faults
+}
+
 /// Notes that a file has a new name.
 pub fn renamed(from: &Path, to: &Path) {
     for path in paths().iter_mut().flatten().filter(|path| *path == from) {
@@ -231,5 +265,26 @@ unsafe fn forward(
             let handler = unsafe { mem::transmute::<libc::sighandler_t, extern "C" fn(c_int)>(handler) };
             handler(signal);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_is_resident_once_it_was_touched() {
+        const LEN: usize = 8 << 20;
+        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        // SAFETY: the kernel chooses the addresses, and they stay mapped.
+        let pages = unsafe {
+            let address = libc::mmap(ptr::null_mut(), LEN, access, flags, -1, 0);
+            assert_ne!(address, libc::MAP_FAILED);
+            slice::from_raw_parts_mut(address.cast::<u8>(), LEN)
+        };
+        assert!(!is_resident(&pages[5..9]));
+        pages[..LEN / 4].fill(1);
+        assert!(is_resident(&pages[5..9]) && is_resident(&pages[5..LEN / 4]));
+        assert!(!is_resident(&pages[5..]));
     }
 }

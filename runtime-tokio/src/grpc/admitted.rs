@@ -1,10 +1,11 @@
 //! A call that has passed the checks, and the ways to run its handler.
 //!
 //! A handler takes the [`Api`] and a request, and returns a message or a stream of messages. tonic decodes and encodes them
-//! ([`front`]), except in the frequent calls, if they are not compressed.
+//! ([`front`]), except in the frequent calls and for unary responses ([`large`]).
 use super::{
     Api, frames,
     front::{self, BoundedRequest},
+    large,
 };
 use crate::codec::Codec;
 use bytes::Bytes;
@@ -34,7 +35,7 @@ pub struct Admitted<'a> {
 }
 
 pub enum RequestBody {
-    /// The request of an uncompressed unary call of the KV service, read to its end.
+    /// The request of a unary call of the KV service, read to its end and decompressed.
     Collected(Bytes),
     Unread(Body),
 }
@@ -74,7 +75,15 @@ impl<'a> Admitted<'a> {
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
         let api = self.api;
-        boxed(front::unary(self.bounded(), move |request| handler(api, request).map_ok(Response::new)))
+        // tonic would encode on this thread. It gets an empty message, and passes the frame on as an extension.
+        let handler = move |request| async move {
+            let mut response = Response::new(());
+            response.extensions_mut().insert(large::frame(handler(api, request).await?).await?);
+            Ok(response)
+        };
+        Box::pin(front::unary(self.bounded(), handler).map(|mut response| {
+            Ok(response.extensions_mut().remove().map_or(Answer::Response(response), Answer::Message))
+        }))
     }
 
     /// Serves a call with one request and a stream of responses.
@@ -116,7 +125,7 @@ impl<'a> Admitted<'a> {
         async move {
             let Some(request) = self.take_message() else { return self.unary(handler).await };
             let response = handler(self.into_api(), request).await?;
-            frames::frame(&response).map(Answer::Message)
+            large::frame(response).await.map(Answer::Message)
         }
     }
 

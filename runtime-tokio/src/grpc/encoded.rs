@@ -1,21 +1,27 @@
 //! Responses that a handler has encoded itself. tonic's codec would copy each message into a buffer of its own.
-use super::frames::{HEAD, set_head};
+use super::{
+    frames::{HEAD, set_head},
+    status,
+};
+use crate::{Running, Tokio};
 use bytes::Bytes;
-use detcd_core::query::{self, EncodedRange};
+use detcd_core::{
+    ClientError,
+    query::{EncodedRange, Unread},
+};
+use detcd_driver::Node;
 use detcd_proto::{Message as _, etcdserverpb::RangeResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use hyper::body::Frame;
 use std::{
-    convert::Infallible,
-    iter::Chain,
-    option,
+    collections::VecDeque,
     pin::Pin,
     sync::LazyLock,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use tonic::{Status, body::Body, metadata::GRPC_CONTENT_TYPE};
 
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+pub const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// Whether the client takes uncompressed responses, which can be encoded without tonic.
 pub fn is_plain(request: &HeaderMap) -> bool {
@@ -40,43 +46,66 @@ pub fn ok() -> HeaderMap {
 }
 
 /// The body of a response to a range whose key-value pairs are already encoded.
-pub fn range(mut answer: EncodedRange) -> Result<Body, Status> {
+pub fn range(node: Node<Tokio>, mut answer: EncodedRange) -> Result<Body, Status> {
     let header = RangeResponse { header: answer.header.take(), ..RangeResponse::default() };
     let len = answer.encoded_len();
-    let mut chunks = answer.into_chunks();
+    let (chunks, unread) = answer.into_chunks();
+    let mut ready = VecDeque::from(chunks);
     let copied = if len <= SMALL_BYTES { len } else { 0 };
     let mut begin = Vec::with_capacity(HEAD + header.encoded_len() + copied);
     begin.resize(HEAD, 0);
     header.encode(&mut begin).expect("a vector grows");
     set_head(&mut begin, 0, len)?;
     if copied > 0 {
-        chunks.by_ref().for_each(|chunk| begin.extend_from_slice(&chunk));
+        ready.drain(..).for_each(|chunk| begin.extend_from_slice(&chunk));
     }
-    Ok(Body::new(Chunks { chunks: Some(begin.into()).into_iter().chain(chunks), ended: false }))
+    let reading = unread.map(|unread| read(node, unread));
+    Ok(Body::new(Chunks { begin: Some(begin.into()), ready, reading, ended: false }))
 }
 
 /// Shorter responses are sent as one chunk.
 const SMALL_BYTES: usize = 4096;
 
+/// The next chunks, and the read that follows them.
+struct Read(Running<Result<(Vec<Bytes>, Option<Read>), ClientError>>);
+
+fn read(node: Node<Tokio>, unread: Unread) -> Read {
+    Read(Box::pin(async move {
+        let (chunks, unread) = node.read_chunks(unread).await?;
+        Ok((chunks, unread.map(|unread| read(node, unread))))
+    }))
+}
+
 /// One message in several chunks, then the trailers.
 struct Chunks {
-    chunks: Chain<option::IntoIter<Bytes>, query::Chunks>,
+    begin: Option<Bytes>,
+    ready: VecDeque<Bytes>,
+    /// Starts when `ready` is empty, so a client that does not read holds one slice.
+    reading: Option<Read>,
     ended: bool,
 }
 
 impl hyper::body::Body for Chunks {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(match self.chunks.next() {
-            Some(chunk) => Some(Ok(Frame::data(chunk))),
-            None if std::mem::replace(&mut self.ended, true) => None,
-            None => Some(Ok(Frame::trailers(ok()))),
-        })
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        loop {
+            if let Some(chunk) = self.begin.take().or_else(|| self.ready.pop_front()) {
+                return Poll::Ready(Some(Ok(Frame::data(chunk))));
+            }
+            let Some(Read(reading)) = &mut self.reading else {
+                let has_ended = std::mem::replace(&mut self.ended, true);
+                return Poll::Ready((!has_ended).then(|| Ok(Frame::trailers(ok()))));
+            };
+            let read = ready!(reading.as_mut().poll(context));
+            self.reading = None;
+            let (chunks, next) = read.map_err(status)?;
+            (self.ready, self.reading) = (chunks.into(), next);
+        }
     }
 
     fn is_end_stream(&self) -> bool {

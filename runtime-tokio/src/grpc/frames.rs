@@ -9,6 +9,13 @@ use tonic::Status;
 /// The bytes before a message: a flag and the length.
 pub const HEAD: usize = 5;
 
+/// Splits off the next chunk of a body. h2 gives a stream as much of the connection's window as it has buffered, so a large
+/// message in one chunk would make the small responses of its connection wait.
+pub fn next_chunk(frame: &mut Bytes) -> Bytes {
+    const CHUNK_BYTES: usize = 64 * 1024;
+    if frame.len() <= CHUNK_BYTES { std::mem::take(frame) } else { frame.split_to(CHUNK_BYTES) }
+}
+
 /// An uncompressed message with its header. An error if it is too long for gRPC.
 pub fn frame(message: &impl Message) -> Result<Bytes, Status> {
     let mut frame = Vec::with_capacity(HEAD + message.encoded_len());

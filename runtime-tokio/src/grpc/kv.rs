@@ -3,9 +3,9 @@ use super::{
     Api,
     admitted::{Admitted, Answer, node},
     encoded, frames, status,
-    stream::{ReplyStream, stream_chunks},
+    stream::{ReplySender, ReplyStream, stream_from},
 };
-use crate::Tokio;
+use crate::{Tokio, workers};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tonic::{Request, Status};
@@ -24,7 +24,8 @@ pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Stat
         if request.range_end.is_empty() {
             return frames::frame(&node.range(request).await.map_err(status)?).map(Answer::Message);
         }
-        let body = encoded::range(node.range_encoded(request).await.map_err(status)?)?;
+        let answer = node.range_encoded(request).await.map_err(status)?;
+        let body = encoded::range(node, answer)?;
         Ok(Answer::Response(encoded::response(body)))
     }
 }
@@ -40,5 +41,15 @@ pub async fn range_stream(
 ) -> Result<ReplyStream<RangeStreamResponse>, Status> {
     let interrupted = api.interrupted(&request);
     let mut pieces = api.node_for(&request).range_stream(request.into_inner()).await.map_err(status)?;
-    Ok(stream_chunks(CHUNKS_AHEAD_MAX, move || pieces.next_piece(), interrupted))
+    // On a worker, which also frees the rest of a sorted range if the client leaves.
+    let feed = |sender: ReplySender<_>| {
+        workers::run(async move {
+            while let Some(piece) = pieces.next_piece().await.map_err(status).transpose() {
+                let has_failed = piece.is_err();
+                sender.send(piece).await.ok().filter(|()| !has_failed)?;
+            }
+            None
+        })
+    };
+    Ok(stream_from(CHUNKS_AHEAD_MAX, feed, interrupted))
 }

@@ -10,7 +10,7 @@ use detcd_proto::etcdserverpb::{
 use tonic::{Request, Status};
 
 /// Chunks of a snapshot that are read ahead of the client.
-const CHUNKS_AHEAD_MAX: usize = 4;
+const CHUNKS_AHEAD_MAX: usize = 16;
 
 pub async fn status(api: &Api, request: Request<StatusRequest>) -> Result<StatusResponse, Status> {
     api.node_for(&request).status().await.map_err(super::status)

@@ -1,7 +1,7 @@
 //! gRPC metrics: counts and times every call by method, under the names of go-grpc-prometheus and etcd.
 use super::{
     api, encoded,
-    frames::{FrameScanner, HEAD},
+    frames::{FrameScanner, HEAD, next_chunk},
     slow::{self, LoggedCall},
 };
 use crate::{
@@ -155,6 +155,7 @@ impl Calls {
             at: Instant::now(),
             ended: OnceLock::new(),
             request: OnceLock::new(),
+            whole_request: OnceLock::new(),
             sent_bytes: AtomicU64::new(0),
             logged: OnceLock::new(),
             observed: observed.map(Box::new),
@@ -263,8 +264,9 @@ struct CallState {
     ended: OnceLock<()>,
     /// The first bytes of the request, for the log.
     request: OnceLock<Bytes>,
+    whole_request: OnceLock<Bytes>,
     sent_bytes: AtomicU64,
-    logged: OnceLock<LoggedCall>,
+    logged: OnceLock<Box<LoggedCall>>,
     observed: Option<Box<Observed>>,
 }
 
@@ -282,9 +284,10 @@ impl CallState {
             seconds.observe(self.at.elapsed().as_secs_f64());
         }
         if let Some(logged) = self.logged.get() {
-            let request = self.request.get().map(|request| &request[..]).unwrap_or_default();
+            let request = self.whole_request.get().or(self.request.get()).cloned().unwrap_or_default();
             let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
-            logged.log(&api::path(&self.method.described), request, self.method.logged.as_ref(), sent_bytes);
+            let path = api::path(&self.method.described);
+            logged.log(&path, &request, self.method.logged.as_ref(), sent_bytes, code);
         }
         if let Some(observed) = &self.observed {
             observed.end(&CallOutcome {
@@ -348,6 +351,18 @@ impl Call {
         self.0.counters().received.inc_by(messages);
     }
 
+    /// Keeps the complete request for the log, unless its beginning is all of it. The decoded request shares these bytes.
+    pub fn collected(&self, frame: &Bytes) {
+        let is_kept = self
+            .0
+            .request
+            .get()
+            .is_some_and(|kept| kept.as_ptr() == frame.as_ptr() && kept.len() == frame.len());
+        if !is_kept {
+            self.0.whole_request.get_or_init(|| frame.clone());
+        }
+    }
+
     /// Reports one message of a client that can send several.
     pub fn log_request(&self, message: &[u8]) {
         if let Some(observed) = &self.0.observed {
@@ -364,7 +379,7 @@ impl Call {
         if !self.0.method.is_stream
             && let Some(logged) = LoggedCall::new(remote, (self.0.at, now), steps, slow_after)
         {
-            self.0.logged.set(logged).ok();
+            self.0.logged.set(Box::new(logged)).ok();
         }
     }
 
@@ -376,7 +391,11 @@ impl Call {
 
     /// The successful response of a unary call. `frame`: its message with the header of five bytes.
     pub fn reply(self, frame: Bytes) -> Response<Body> {
-        encoded::response(Body::new(Reply { call: self, frame: Some(frame) }))
+        if let Some(observed) = &self.0.observed {
+            observed.replied(&frame);
+        }
+        self.sent(1, (frame.len() - HEAD) as u64);
+        encoded::response(Body::new(Reply { call: self, unsent: frame }))
     }
 
     /// Counts the response until its end.
@@ -392,7 +411,7 @@ impl Call {
 /// One message, then the trailers.
 struct Reply {
     call: Call,
-    frame: Option<Bytes>,
+    unsent: Bytes,
 }
 
 impl hyper::body::Body for Reply {
@@ -403,25 +422,19 @@ impl hyper::body::Body for Reply {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let frame = match self.frame.take() {
-            Some(frame) => {
-                if let Some(observed) = &self.call.0.observed {
-                    observed.replied(&frame);
-                }
-                self.call.sent(1, (frame.len() - HEAD) as u64);
-                Frame::data(frame)
-            }
-            None if self.call.0.ended.get().is_some() => return Poll::Ready(None),
-            None => {
-                self.call.0.end(Code::Ok, "");
-                Frame::trailers(encoded::ok())
-            }
+        let frame = if !self.unsent.is_empty() {
+            Frame::data(next_chunk(&mut self.unsent))
+        } else if self.call.0.ended.get().is_none() {
+            self.call.0.end(Code::Ok, "");
+            Frame::trailers(encoded::ok())
+        } else {
+            return Poll::Ready(None);
         };
         Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.frame.is_none() && self.call.0.ended.get().is_some()
+        self.unsent.is_empty() && self.call.0.ended.get().is_some()
     }
 }
 

@@ -10,9 +10,11 @@ mod election;
 mod encoded;
 pub(crate) mod frames;
 pub mod front;
+mod gzip;
 mod head;
 mod health;
 mod kv;
+mod large;
 mod lease;
 mod limit;
 mod lock;
@@ -29,7 +31,7 @@ pub use admission::CommonName;
 use crate::{
     Running, Tokio,
     observe::{Observers, audit::AuditLog},
-    steps::{self, Steps},
+    steps::{Followed, Steps},
     stop::Stopping,
 };
 use admitted::{Admitted, Answer, RequestBody};
@@ -67,7 +69,7 @@ impl Api {
     fn answer<B>(
         &self,
         call: &Call,
-        head: Box<Parts>,
+        mut head: Box<Parts>,
         body: B,
     ) -> impl Future<Output = Result<Answer, Status>> + Send
     where
@@ -75,16 +77,23 @@ impl Api {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let mut body = LimitedBody::new(body, self.request_bytes_max, Some(call.clone()));
-        let is_collected = call.is_of_kv() && encoded::is_plain(&head.headers);
+        let is_plain = encoded::is_plain(&head.headers);
+        let gzip = (!is_plain).then(|| gzip::negotiate(&mut head.headers));
+        let is_collected = call.is_of_kv() && (is_plain || gzip.is_some_and(|gzip| gzip.of_request));
         async move {
             let body = if is_collected {
-                let frame = frames::collect(&mut body).await?;
+                let mut frame = frames::collect(&mut body).await?;
                 drop(body);
+                if !is_plain {
+                    frame = Box::pin(gzip::inflate(frame, self.request_bytes_max)).await;
+                }
+                call.collected(&frame);
                 RequestBody::Collected(frame)
             } else {
                 RequestBody::Unread(Body::new(body))
             };
-            table::serve(Admitted { api: self, head, body }).await
+            let answer = table::serve(Admitted { api: self, head, body }).await?;
+            Ok(if gzip.is_some_and(|gzip| gzip.of_response) { gzip::compress(answer) } else { answer })
         }
     }
 }
@@ -188,13 +197,13 @@ impl Services {
         let (api, slow_after) = (self.api.clone(), self.slow_after);
         // With the memory allocated first, the future is built in place. Else all its unused room would be copied.
         let future = Box::write(Box::new_uninit(), async move {
-            let (answer, steps) = {
+            let answer = {
                 // Pinned here, because the future of an async function holds its arguments twice.
-                let answer = pin!(api.answer(&call, head, body));
-                let answer = pin!(deadline::limit(deadline, answer));
-                steps::follow(answer).await
+                let answer = pin!(Some(api.answer(&call, head, body)));
+                // The log also shows a slow call whose client has left.
+                let answer = pin!(Followed::new(answer, |steps| call.handled(remote, slow_after, steps)));
+                deadline::limit(deadline, answer).await
             };
-            call.handled(remote, slow_after, steps);
             match answer {
                 Ok(Answer::Message(frame)) => call.reply(frame),
                 Ok(Answer::Response(response)) if call.is_stream() => {

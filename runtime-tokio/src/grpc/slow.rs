@@ -2,14 +2,21 @@
 use super::frames::{HEAD, first_field};
 use crate::{clock, steps::Steps};
 use bytes::Bytes;
+use detcd_proto::{
+    Message as _,
+    etcdserverpb::{RequestOp, TxnRequest, request_op::Request},
+};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},
 };
+use tonic::Code;
 
 /// Maximum number of bytes of a request that are kept for the log.
 const KEPT_MAX: usize = 1024;
+/// The entries of each list that the summary of a large transaction shows.
+const SHOWN_MAX: usize = 2;
 
 /// A call that the log shows when its response has ended.
 #[derive(Debug)]
@@ -35,8 +42,15 @@ impl LoggedCall {
         (is_slow || tracing::enabled!(tracing::Level::DEBUG)).then_some(logged)
     }
 
-    /// Writes the line. `request`: the result of [`beginning`]; `input`: its type, if the log may show it.
-    pub fn log(&self, path: &str, request: &[u8], input: Option<&MessageDescriptor>, sent_bytes: u64) {
+    /// Writes the line. `request`: its frame, or the result of [`beginning`]; `input`: its type, if the log may show it.
+    pub fn log(
+        &self,
+        path: &str,
+        request: &Bytes,
+        input: Option<&MessageDescriptor>,
+        sent_bytes: u64,
+        code: Code,
+    ) {
         let since_begun = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let start = clock::rfc3339(clock::wall_nanos().saturating_sub(since_begun), 6);
         // Steps are written as in etcd's traces.
@@ -58,6 +72,8 @@ impl LoggedCall {
                     "response size" = sent_bytes,
                     "request content" = content,
                     ?steps,
+                    "records visited" = self.steps.visited,
+                    "response code" = ?code,
                     "request stats"
                 )
             };
@@ -72,17 +88,64 @@ pub fn beginning(data: &Bytes) -> Bytes {
 }
 
 /// The request as text without values, which can be secret or large.
-fn content(request: &[u8], input: &MessageDescriptor) -> String {
+fn content(request: &Bytes, input: &MessageDescriptor) -> String {
     let Some((&[0, ..], message)) = request.split_at_checked(HEAD) else { return String::new() };
-    match DynamicMessage::decode(input.clone(), message) {
-        Ok(mut message) => {
+    if request.len() > KEPT_MAX && input.name() == "TxnRequest" {
+        return TxnRequest::decode(request.slice(HEAD..)).map_or_else(|_| String::new(), |txn| summary(&txn));
+    }
+    match DynamicMessage::decode(input.clone(), message).ok().filter(|_| request.len() <= KEPT_MAX) {
+        Some(mut message) => {
             redact(&mut message);
             message.to_text_format()
         }
-        // The request was cut. Its first field is the key, except in a transaction.
-        Err(_) => {
-            first_field(message).map_or_else(String::new, |key| format!("key:\"{}\"", key.escape_ascii()))
+        // The request is long or was cut. Its first field is the key.
+        None => first_field(message).map_or_else(String::new, |key| interval(key, &[])),
+    }
+}
+
+/// The length and the first entries of each list of a transaction. Ranges and deletes of intervals go first: only they can
+/// cost more than their size.
+fn summary(txn: &TxnRequest) -> String {
+    let list = |name: &str, len: usize, shown: &mut dyn Iterator<Item = String>| {
+        format!("{name}({len}):[{}]", shown.take(SHOWN_MAX).collect::<Vec<_>>().join(", "))
+    };
+    let branch = |name, ops: &[RequestOp]| {
+        let (wide, narrow): (Vec<_>, Vec<_>) =
+            ops.iter().filter_map(|op| op.request.as_ref()).partition(|op| match op {
+                Request::RequestRange(range) => !range.range_end.is_empty(),
+                Request::RequestDeleteRange(delete) => !delete.range_end.is_empty(),
+                Request::RequestPut(_) | Request::RequestTxn(_) => false,
+            });
+        list(name, ops.len(), &mut wide.into_iter().chain(narrow).map(operation))
+    };
+    let mut compares = txn.compare.iter().map(|guard| interval(&guard.key, &guard.range_end));
+    let compares = list("compare", txn.compare.len(), &mut compares);
+    format!("{compares} {} {}", branch("success", &txn.success), branch("failure", &txn.failure))
+}
+
+fn operation(op: &Request) -> String {
+    match op {
+        Request::RequestRange(range) => format!(
+            "range {} limit:{} revision:{} sort_order:{} sort_target:{}",
+            interval(&range.key, &range.range_end),
+            range.limit,
+            range.revision,
+            range.sort_order().as_str_name(),
+            range.sort_target().as_str_name()
+        ),
+        Request::RequestPut(put) => format!("put {} value_size:{}", interval(&put.key, &[]), put.value.len()),
+        Request::RequestDeleteRange(delete) => {
+            format!("delete {} prev_kv:{}", interval(&delete.key, &delete.range_end), delete.prev_kv)
         }
+        Request::RequestTxn(txn) => format!("txn of {} operations", txn.success.len() + txn.failure.len()),
+    }
+}
+
+fn interval(key: &[u8], range_end: &[u8]) -> String {
+    let text = |bytes: &[u8]| bytes[..bytes.len().min(KEPT_MAX)].escape_ascii().to_string();
+    match range_end {
+        [] => format!("key:\"{}\"", text(key)),
+        _ => format!("key:\"{}\" range_end:\"{}\"", text(key), text(range_end)),
     }
 }
 
@@ -111,13 +174,13 @@ mod tests {
     use crate::grpc::api;
     use detcd_proto::{
         Message,
-        etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request},
+        etcdserverpb::{PutRequest, RangeRequest},
     };
 
     fn shown(method: &str, request: &impl Message) -> String {
         let message = request.encode_to_vec();
         let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-        content(&beginning(&frame.into()), &api::method("etcdserverpb.KV", method).unwrap().input())
+        content(&frame.into(), &api::method("etcdserverpb.KV", method).unwrap().input())
     }
 
     #[test]
@@ -132,5 +195,19 @@ mod tests {
         let success = vec![RequestOp { request: Some(Request::RequestPut(put(b"secret"))) }];
         let text = shown("Txn", &TxnRequest { success, ..Default::default() });
         assert!(text.contains("name") && !text.contains("secret"), "{text}");
+    }
+
+    #[test]
+    fn a_large_transaction_is_summarized() {
+        let put = PutRequest { key: "p".into(), value: vec![b's'; 2000].into(), ..Default::default() };
+        let range =
+            RangeRequest { key: "a".into(), range_end: "b".into(), sort_order: 2, ..Default::default() };
+        let ops = [Request::RequestPut(put.clone()), Request::RequestPut(put), Request::RequestRange(range)];
+        let success = ops.map(|op| RequestOp { request: Some(op) }).into();
+        assert_eq!(
+            shown("Txn", &TxnRequest { success, ..Default::default() }),
+            "compare(0):[] success(3):[range key:\"a\" range_end:\"b\" limit:0 revision:0 sort_order:DESCEND \
+             sort_target:KEY, put key:\"p\" value_size:2000] failure(0):[]"
+        );
     }
 }

@@ -48,17 +48,20 @@ pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send 
     answers
 }
 
-/// Like [`stream_from`], with the results of `next` until it returns `None`.
+/// Like [`stream_from`], with the results of `next` until it returns `None`. `next` runs on a worker.
 pub fn stream_chunks<T: Send + 'static>(
     ahead_max: usize,
     mut next: impl FnMut() -> Option<T> + Send + 'static,
     interrupted: impl Future<Output = Status> + Send + 'static,
 ) -> ReplyStream<T> {
-    let feed = |sender: ReplySender<T>| async move {
-        while let Some(piece) = next() {
-            sender.send(Ok(piece)).await.ok()?;
-        }
-        None
+    let feed = |sender: ReplySender<T>| {
+        crate::workers::run(async move {
+            while let Some(piece) = next() {
+                sender.send(Ok(piece)).await.ok()?;
+                tokio::task::yield_now().await;
+            }
+            None
+        })
     };
     stream_from(ahead_max, feed, interrupted)
 }

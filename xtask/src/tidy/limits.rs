@@ -27,7 +27,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     ("core/src/store/tree/lists.rs", "STEP", "the length of an array"),
     ("core/src/wal/frame.rs", "RECORD_BYTES_MAX", "longer records are damage"),
     ("driver/src/front/auth.rs", "PASSWORD_BYTES_MAX", "bcrypt's"),
-    ("driver/src/front/kv.rs", "HELD_SLICES", "a multiple of a limit"),
+    ("driver/src/front/reads.rs", "HELD_SLICES", "a multiple of a limit"),
     ("driver/src/front/snapshot.rs", "BLOB_MAX", "etcd's"),
     ("driver/src/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
     ("driver/src/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),

@@ -53,7 +53,7 @@ where
     }
     let (head, body) = services.call_until(deadline, None, request).await.into_parts();
     refused(&head.headers)?;
-    Ok(Replies { body, waiting: BytesMut::new(), ended: false })
+    Ok(Replies { body, data: Bytes::new(), head: Vec::new(), missing: 0, parts: Vec::new(), ended: false })
 }
 
 /// Returns the error status in headers or trailers, if any.
@@ -64,20 +64,38 @@ fn refused(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
+/// An encoded message in the chunks of its body. Joining those of a large message is work for a worker.
+pub struct Reply(pub Vec<Bytes>);
+
+impl Reply {
+    pub fn len(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
+    }
+
+    pub fn join(mut self) -> Bytes {
+        if self.0.len() == 1 { self.0.remove(0) } else { self.0.concat().into() }
+    }
+}
+
 /// The responses, still encoded.
 pub struct Replies {
     body: Body,
-    waiting: BytesMut,
+    /// The rest of the current chunk.
+    data: Bytes,
+    /// What has arrived of the current message, and the number of bytes that are missing after a complete header.
+    head: Vec<u8>,
+    parts: Vec<Bytes>,
+    missing: usize,
     ended: bool,
 }
 
 impl Replies {
     /// The next message; `None` after a successful end. An error is the last item.
-    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+    pub async fn next(&mut self) -> Option<Result<Reply, Status>> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Reply, Status>>> {
         if self.ended {
             return Poll::Ready(None);
         }
@@ -86,7 +104,7 @@ impl Replies {
         next
     }
 
-    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Reply, Status>>> {
         loop {
             if let Some(message) = self.whole() {
                 return Poll::Ready(Some(Ok(message)));
@@ -100,19 +118,23 @@ impl Replies {
                 return Poll::Ready(refused(trailers).err().map(Err));
             }
             if let Ok(data) = frame.into_data() {
-                self.waiting.extend_from_slice(&data);
+                self.data = data;
             }
         }
     }
 
     /// Takes a complete message. The services do not compress in-process calls, so the flag byte is zero.
-    fn whole(&mut self) -> Option<Bytes> {
-        let (_, mut rest) = self.waiting.split_first()?;
-        let length = usize::try_from(rest.try_get_u32().ok()?).ok()?;
-        if rest.len() < length {
-            return None;
+    fn whole(&mut self) -> Option<Reply> {
+        if self.head.len() < HEAD {
+            self.head.extend(self.data.split_to(self.data.len().min(HEAD - self.head.len())));
+            self.missing = self.head.get(1..HEAD)?.get_u32() as usize;
         }
-        self.waiting.advance(HEAD);
-        Some(self.waiting.split_to(length).freeze())
+        let part = self.data.split_to(self.data.len().min(self.missing));
+        self.missing -= part.len();
+        self.parts.extend(Some(part).filter(|part| !part.is_empty()));
+        (self.missing == 0).then(|| {
+            self.head.clear();
+            Reply(std::mem::take(&mut self.parts))
+        })
     }
 }

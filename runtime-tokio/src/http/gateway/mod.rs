@@ -5,6 +5,7 @@ mod error;
 pub mod json;
 mod metadata;
 mod routes;
+mod sliced_json;
 pub mod socket;
 mod streams;
 
@@ -121,8 +122,7 @@ async fn start_call<B: RequestBody>(
     };
     // The final status decides whether the call succeeded.
     replies.next().await.transpose()?;
-    let output = method.output();
-    let json = workers::work_on(message.len(), move || json::from_wire(&output, message)).await;
+    let json = sliced_json::convert(method.output(), message, |json| json).await;
     let json = json.map_err(Status::internal)?;
     Ok(with_inner_type(typed(StatusCode::OK, Body::new(Full::from(json)))))
 }

@@ -1,10 +1,11 @@
 //! Streaming calls of the gateway: JSON objects become gRPC frames, responses become lines of JSON.
 use super::{
-    call::{Replies, frame},
+    call::{Replies, Reply, frame},
     error::error_line,
     json::{self, Objects, SizeMax},
+    sliced_json,
 };
-use crate::{Running, workers};
+use crate::Running;
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use prost_reflect::MessageDescriptor;
@@ -88,7 +89,7 @@ impl<B: RequestBody> Body for Requests<B> {
 /// Responses as lines of JSON. An error is the last line.
 pub struct Lines {
     message: MessageDescriptor,
-    first: Option<Bytes>,
+    first: Option<Reply>,
     replies: Replies,
     /// The conversion of the next response to JSON, while it runs.
     line: Option<Running<Result<Bytes, Status>>>,
@@ -96,7 +97,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    pub fn new(message: MessageDescriptor, first: Bytes, replies: Replies) -> Lines {
+    pub fn new(message: MessageDescriptor, first: Reply, replies: Replies) -> Lines {
         Lines { message, first: Some(first), replies, line: None, ended: false }
     }
 }
@@ -134,12 +135,7 @@ impl Body for Lines {
     }
 }
 
-async fn next_line(message: MessageDescriptor, reply: Result<Bytes, Status>) -> Result<Bytes, Status> {
-    let reply = reply?;
-    workers::work_on(reply.len(), move || result_line(&message, reply)).await
-}
-
-fn result_line(message: &MessageDescriptor, reply: Bytes) -> Result<Bytes, Status> {
-    let json = json::from_wire(message, reply).map_err(Status::internal)?;
-    Ok([&br#"{"result":"#[..], &json::escape_markup(json), b"}\n"].concat().into())
+async fn next_line(message: MessageDescriptor, reply: Result<Reply, Status>) -> Result<Bytes, Status> {
+    let line = |json| [&br#"{"result":"#[..], &json::escape_markup(json), b"}\n"].concat();
+    sliced_json::convert(message, reply?, line).await.map_err(Status::internal)
 }

@@ -1,17 +1,16 @@
 //! GET of keys. A directory is written piece by piece from one frozen state, so a large tree takes no memory.
+//! Workers write all pieces but the first.
 use super::{
     Api, Session, error::Error, event::IndexHeaders, form::Parameters, node::Node, path::Path, tree,
 };
-use crate::http::gateway::json::escape_markup;
+use crate::{http::gateway::json::escape_markup, workers};
 use bytes::Bytes;
 use detcd_core::{KeyRange, store::Keyspace};
+use futures_util::{StreamExt as _, stream};
 use http::Response;
-use hyper::body::{Body as HttpBody, Frame};
-use std::{
-    convert::Infallible,
-    pin::Pin,
-    task::{Context, Poll},
-};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use std::convert::Infallible;
 use tonic::body::Body;
 
 /// A piece ends after this many bytes or visited records.
@@ -31,8 +30,11 @@ impl Api {
         if listing.levels.is_empty() {
             return Ok(indexes.answer(first));
         }
-        listing.first = Some(first);
-        Ok(indexes.stream(Body::new(listing)))
+        let rest = stream::unfold(listing, |mut listing| {
+            workers::run(async move { listing.next_piece().map(|piece| (piece, listing)) })
+        });
+        let frames = stream::iter([first]).chain(rest).map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
+        Ok(indexes.stream(Body::new(StreamBody::new(frames))))
     }
 }
 
@@ -41,7 +43,6 @@ impl Api {
 struct Listing {
     keyspace: Keyspace,
     is_recursive: bool,
-    first: Option<Bytes>,
     /// The directories around the next node.
     levels: Vec<Level>,
     json: String,
@@ -78,7 +79,7 @@ impl Listing {
             json += &node.tail();
             json += "}}\n";
         }
-        Listing { keyspace, is_recursive, first: None, levels, json }
+        Listing { keyspace, is_recursive, levels, json }
     }
 
     /// The next piece of the JSON; `None` at the end.
@@ -133,19 +134,6 @@ impl Listing {
         self.levels.pop();
         self.json += if self.levels.is_empty() { "}}\n" } else { "}" };
         visited
-    }
-}
-
-impl HttpBody for Listing {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let piece = self.first.take().or_else(|| self.next_piece());
-        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
 }
 

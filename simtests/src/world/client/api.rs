@@ -16,8 +16,7 @@ pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
             node.range(messages::range(request)).await.map(messages::range_response)
         }
         Request::Range(request) => {
-            let encoded = node.range_encoded(messages::range(request)).await;
-            encoded.map(|response| messages::range_response(response.into_message()))
+            encoded(node, messages::range(request)).await.map(messages::range_response)
         }
         Request::Put(request) => node.put(messages::put(request)).await.map(messages::put_response),
         Request::Delete(request) => {
@@ -56,10 +55,26 @@ fn is_streamed(request: &RangeRequest) -> bool {
     !request.range_end.is_empty() && request.key.iter().fold(0, |sum, byte| sum ^ byte) % 2 == 1
 }
 
+async fn encoded(node: &Node<Sim>, request: pb::RangeRequest) -> Result<pb::RangeResponse, ClientError> {
+    let response = node.range_encoded(request).await?;
+    let (header, len) = (response.header, response.encoded_len());
+    let (mut chunks, mut unread) = response.into_chunks();
+    while let Some(rest) = unread {
+        let (more, left) = node.read_chunks(rest).await?;
+        chunks.extend(more);
+        unread = left;
+    }
+    let whole = chunks.concat();
+    assert_eq!(whole.len(), len, "the length is sent before the pairs");
+    let response: pb::RangeResponse =
+        detcd_proto::Message::decode(&whole[..]).expect("the member encoded it");
+    Ok(pb::RangeResponse { header, ..response })
+}
+
 async fn stream(node: &Node<Sim>, request: pb::RangeRequest) -> Result<pb::RangeResponse, ClientError> {
     let mut pieces = node.range_stream(request).await?;
     let mut whole = pb::RangeResponse::default();
-    while let Some(piece) = pieces.next_piece().and_then(|piece| piece.range_response) {
+    while let Some(piece) = pieces.next_piece().await?.and_then(|piece| piece.range_response) {
         let mut kvs = std::mem::take(&mut whole.kvs);
         kvs.extend(piece.kvs);
         whole = pb::RangeResponse { kvs, ..piece };

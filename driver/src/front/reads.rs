@@ -1,0 +1,182 @@
+//! Where a read runs.
+//!
+//! The trees predict its cost. A read that fits the inline budget begins on the serving thread, and moves to the worker
+//! pool if it runs out of bytes or meets a value that may need the disk. Any other read runs on the pool from its start.
+use crate::{Node, Runtime, pool::Job};
+use detcd_core::{
+    ClientError, SeededBug, Span,
+    query::{self, EncodedRange, Pace, PageCache, Progress, RangeAnswer, Sliced, Unread, cost},
+    store::Keyspace,
+};
+use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+/// Without a memory limit, a response of this many slices is not worth a second walk to learn its length.
+const HELD_SLICES: usize = 8;
+/// Data of up to one part in this many of the memory limit is expected to stay in the page cache.
+const CACHED_ONE_IN: u64 = 4;
+/// A read on a serving thread that takes longer may have waited for the disk.
+const SLOW: Span = Span(100_000);
+
+/// How a read begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Inline,
+    /// On the pool, as a brief job.
+    Brief,
+    /// On the pool, as a long job.
+    Long,
+    /// For a seeded bug: in one piece on the serving thread.
+    Unsliced,
+}
+
+/// Reports the records that a read has visited, also if its caller leaves.
+struct Report<'a, R: Runtime>(&'a R, Arc<Progress>);
+
+impl<R: Runtime> Drop for Report<'_, R> {
+    fn drop(&mut self) {
+        self.0.note_visited(self.1.visited());
+    }
+}
+
+impl<R: Runtime> Node<R> {
+    /// Whether cold values are presumed to be in the page cache. Checking each would cost a system call.
+    pub(super) fn trusts_page_cache(&self, keyspace: &Keyspace) -> bool {
+        self.0.pool.wary_reads.load(Relaxed) == 0
+            && self
+                .config()
+                .memory
+                .is_none_or(|budget| keyspace.bytes_total() <= budget.limit / CACHED_ONE_IN)
+    }
+
+    /// Learns from the duration of a read on a serving thread. Asking the kernel tells a page fault from a preemption.
+    pub(super) fn note_inline_read(&self, took: Span) {
+        if took > SLOW && self.0.rt.had_page_fault() {
+            self.distrust_page_cache();
+        }
+    }
+
+    fn distrust_page_cache(&self) {
+        self.0.pool.wary_reads.store(self.config().limits.reads_after_cache_miss, Relaxed);
+    }
+
+    /// `is_light`: the trees predict no more than `read_inline_records` visits.
+    pub(super) fn start_of(&self, is_light: bool, is_plain_range: bool) -> Start {
+        if !is_plain_range && self.config().bugs.has(SeededBug::HeavyReadOnServingThread) {
+            Start::Unsliced
+        } else if is_light {
+            Start::Inline
+        } else {
+            Start::Long
+        }
+    }
+
+    pub(super) fn start_of_range(&self, keyspace: &Keyspace, request: &RangeRequest) -> Start {
+        let most = self.config().limits.read_inline_records;
+        // Most pages need no search.
+        let is_plain = query::divisible(request).is_ok();
+        let is_page =
+            is_plain && keyspace.is_newest(request.revision) && (1..=most as i64).contains(&request.limit);
+        self.start_of(is_page || cost::visits_of_range(keyspace, request) <= most, is_plain)
+    }
+
+    /// Runs a read in slices. `is_admitted`: a full queue must not refuse it.
+    pub(super) async fn evaluate<F: Future<Output: Send + 'static> + Send + 'static>(
+        &self,
+        start: Start,
+        is_admitted: bool,
+        read: impl FnOnce(Pace) -> F,
+    ) -> Result<F::Output, ClientError> {
+        let (rt, limits) = (&self.0.rt, &self.config().limits);
+        let is_trusted = self.trusts_page_cache(&self.latest().view.keyspace);
+        self.0.pool.wary_reads.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).ok();
+        let (cache, report) =
+            (PageCache { is_resident: R::is_resident, is_trusted }, Report(rt, Arc::default()));
+        let mut read = Sliced::new(read(match start {
+            Start::Inline => Pace::inline(limits, cache, report.1.clone()),
+            Start::Brief | Start::Long => Pace::pooled(limits, cache, report.1.clone()),
+            Start::Unsliced => Pace::unlimited(),
+        }));
+        if matches!(start, Start::Inline | Start::Unsliced) {
+            let begun = rt.now();
+            let done = read.step();
+            self.note_inline_read(rt.now() - begun);
+            if report.1.missed_cache() {
+                self.distrust_page_cache();
+            }
+            if let Some(done) = done {
+                return Ok(done);
+            }
+        }
+        let rt = rt.clone();
+        let slices = async move {
+            loop {
+                match read.step() {
+                    Some(done) => return done,
+                    None => rt.yield_now().await,
+                }
+            }
+        };
+        self.offload_as(Job { is_brief: start != Start::Long, is_admitted }, slices).await
+    }
+
+    /// Evaluates a range at a readable revision, and holds the whole response.
+    pub(super) async fn read_whole<A: RangeAnswer>(
+        &self,
+        keyspace: Keyspace,
+        request: RangeRequest,
+    ) -> Result<A, ClientError> {
+        let _reserved = self.reserve(|keyspace, samples| cost::of_range(keyspace, &request, samples))?;
+        let start = self.start_of_range(&keyspace, &request);
+        self.evaluate(
+            start,
+            false,
+            |mut pace| async move { query::read(&keyspace, &request, &mut pace).await },
+        )
+        .await
+    }
+
+    /// Like [`Node::read_whole`], but most of a large range in key order is left to [`Node::read_chunks`].
+    pub(super) async fn read_encoded(
+        &self,
+        keyspace: Keyspace,
+        request: RangeRequest,
+    ) -> Result<EncodedRange, ClientError> {
+        if request.count_only || query::divisible(&request).is_err() {
+            return self.read_whole(keyspace, request).await;
+        }
+        let slice = self.config().limits.range_slice_bytes;
+        let held = slice * if self.config().memory.is_some() { 1 } else { HELD_SLICES };
+        let start = self.start_of_range(&keyspace, &request);
+        let read =
+            |mut pace| async move { EncodedRange::begin(keyspace, request, (held, slice), &mut pace).await };
+        self.evaluate(start, false, read).await
+    }
+
+    /// The next chunks of a response of [`Node::range_encoded`], and what is unread after them.
+    pub async fn read_chunks(
+        &self,
+        unread: Unread,
+    ) -> Result<(Vec<bytes::Bytes>, Option<Unread>), ClientError> {
+        self.evaluate(Start::Brief, true, |mut pace| async move { unread.read(&mut pace).await }).await
+    }
+
+    /// Evaluates a range of a write transaction on the keyspace that its apply captured. The write has taken effect, so
+    /// this is never refused.
+    #[allow(dead_code)]
+    pub(crate) async fn read_deferred(
+        &self,
+        keyspace: Keyspace,
+        request: RangeRequest,
+    ) -> Result<RangeResponse, ClientError> {
+        // A transaction can have many of them, so none begins on the serving thread.
+        let start =
+            if self.start_of_range(&keyspace, &request) == Start::Long { Start::Long } else { Start::Brief };
+        self.evaluate(
+            start,
+            true,
+            |mut pace| async move { query::read(&keyspace, &request, &mut pace).await },
+        )
+        .await
+    }
+}
