@@ -28,12 +28,7 @@ use crate::{
 };
 use detcd_core::{
     ClientError, Config, Effect, Effects, Input, Line, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
-    SeededBug, Span, StateUpdate,
-    auth::Principal,
-    deferred::{Deferred, Read},
-    saved::Sizes,
-    state::tally,
-    watch::HubConfig,
+    SeededBug, Span, StateUpdate, auth::Principal, saved::Sizes, state::tally, watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::sync::{Arc, atomic::AtomicU64};
@@ -482,7 +477,7 @@ impl<R: Runtime> Node<R> {
         drop(pending);
         let outcome = match outcome {
             // The box keeps the futures of writes small.
-            Ok(Reply::Deferred(deferred)) => Box::pin(self.complete(*deferred)).await,
+            Ok(Reply::Deferred(deferred)) => Box::pin(self.read_deferred(*deferred)).await,
             outcome => outcome,
         };
         rt.note_steps(&[
@@ -493,18 +488,6 @@ impl<R: Runtime> Node<R> {
         ]);
         meters.answered(operation, outcome.as_ref().map(|_| ()), rt.now() - begun);
         outcome
-    }
-
-    /// Evaluates the reads of a write that has been applied.
-    async fn complete(&self, mut deferred: Deferred) -> Outcome {
-        let mut results = Vec::with_capacity(deferred.reads.len());
-        for read in std::mem::take(&mut deferred.reads) {
-            results.push(match read {
-                Read::Pair(_) => read.evaluate(),
-                Read::Range(range) => self.read_deferred(range.0, range.1).await?,
-            });
-        }
-        Ok(deferred.complete_with(results))
     }
 
     /// Waits until [`Node::latest`] is linearizable: at least as new as every request that was answered before this

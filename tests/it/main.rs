@@ -18,6 +18,7 @@ mod formats;
 mod forward_proxy;
 mod gateway;
 mod growing;
+mod heavy_reads;
 mod learners;
 mod load;
 mod locks;

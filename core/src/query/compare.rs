@@ -57,11 +57,6 @@ impl Comparing {
     }
 }
 
-/// Evaluates a compare in one piece.
-pub(super) fn holds(keyspace: &Keyspace, guard: &Compare, bugs: SeededBugs) -> bool {
-    Comparing::new(guard).step(keyspace, guard, bugs, &mut { usize::MAX }).expect("the budget is unlimited")
-}
-
 /// Evaluates a compare of a read-only transaction.
 pub(super) async fn evaluate(keyspace: &Keyspace, guard: &Compare, pace: &mut Pace) -> bool {
     pace.spend(1, 0).await;

@@ -1,6 +1,6 @@
 //! Estimates of what a request costs, from the counts in the trees. They read no value.
 use super::{range, sort::Order};
-use crate::{KeyRange, store::Keyspace};
+use crate::{KeyRange, deferred::Read, store::Keyspace};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, TxnRequest, request_op::Request};
 
 /// A pair of a response as a message, beside its bytes.
@@ -42,6 +42,15 @@ pub fn is_txn_within(keyspace: &Keyspace, request: &TxnRequest, most: usize) -> 
         });
         visits.try_fold(left, usize::checked_sub).is_some()
     })
+}
+
+/// Whether the deferred reads of a write are expected to visit at most `most` records.
+pub fn are_reads_within(reads: &[Read], most: usize) -> bool {
+    let mut visits = reads.iter().map(|read| match read {
+        Read::Pair(_) => 1,
+        Read::Range(captured) => visits_of_range(&captured.0, &captured.1).max(1),
+    });
+    visits.try_fold(most, usize::checked_sub).is_some()
 }
 
 /// The memory in bytes for a range whose response is held as a whole. Extrapolated from at most `samples` records.

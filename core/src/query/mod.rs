@@ -1,8 +1,8 @@
 //! Reads on a [`View`](crate::View): Range, read-only transactions and HashKV, as functions of the request and a
 //! frozen state.
 //!
-//! They run in slices ([`Pace`]) and know nothing of threads or quorums: for a linearizable read the caller first waits for a
-//! view that is new enough. Responses have only the revision in their header.
+//! They run in slices ([`Pace`]) and know nothing of threads or quorums: for a linearizable read the caller first
+//! waits for a view that is new enough. Responses have only the revision in their header.
 mod ahead;
 mod compare;
 pub mod cost;
@@ -10,7 +10,6 @@ mod encoded;
 mod hash;
 mod pace;
 mod pieces;
-mod plan;
 mod range;
 mod scan;
 mod sort;
@@ -18,17 +17,16 @@ mod sort;
 mod testing;
 mod txn;
 
-#[allow(unused_imports)]
 pub(crate) use compare::Comparing;
-pub(crate) use plan::{Plan, Step, readable_in_txn};
 pub(crate) use range::range_in;
+pub(crate) use txn::readable_in_txn;
 
 pub use encoded::{EncodedRange, RangeAnswer, Unread};
 pub use hash::Hashing;
 pub use pace::{Pace, PageCache, Progress, Sliced, at_once};
 pub use pieces::{Pieces, divisible, streamable};
 pub use range::{get, range, read};
-pub use txn::{read_txn, txn};
+pub use txn::{read_deferred, read_txn, txn};
 
 use detcd_proto::etcdserverpb::ResponseHeader;
 

@@ -4,11 +4,12 @@
 //! pool if it runs out of bytes or meets a value that may need the disk. Any other read runs on the pool from its start.
 use crate::{Node, Runtime, pool::Job};
 use detcd_core::{
-    ClientError, SeededBug, Span,
+    ClientError, Outcome, SeededBug, Span,
+    deferred::Deferred,
     query::{self, EncodedRange, Pace, PageCache, Progress, RangeAnswer, Sliced, Unread, cost},
     store::Keyspace,
 };
-use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use detcd_proto::etcdserverpb::RangeRequest;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// Without a memory limit, a response of this many slices is not worth a second walk to learn its length.
@@ -41,7 +42,7 @@ impl<R: Runtime> Drop for Report<'_, R> {
 
 impl<R: Runtime> Node<R> {
     /// Whether cold values are presumed to be in the page cache. Checking each would cost a system call.
-    pub(super) fn trusts_page_cache(&self, keyspace: &Keyspace) -> bool {
+    pub fn trusts_page_cache(&self, keyspace: &Keyspace) -> bool {
         self.0.pool.wary_reads.load(Relaxed) == 0
             && self
                 .config()
@@ -161,22 +162,10 @@ impl<R: Runtime> Node<R> {
         self.evaluate(Start::Brief, true, |mut pace| async move { unread.read(&mut pace).await }).await
     }
 
-    /// Evaluates a range of a write transaction on the keyspace that its apply captured. The write has taken effect, so
-    /// this is never refused.
-    #[allow(dead_code)]
-    pub(crate) async fn read_deferred(
-        &self,
-        keyspace: Keyspace,
-        request: RangeRequest,
-    ) -> Result<RangeResponse, ClientError> {
-        // A transaction can have many of them, so none begins on the serving thread.
-        let start =
-            if self.start_of_range(&keyspace, &request) == Start::Long { Start::Long } else { Start::Brief };
-        self.evaluate(
-            start,
-            true,
-            |mut pace| async move { query::read(&keyspace, &request, &mut pace).await },
-        )
-        .await
+    /// Evaluates the reads that the apply of a write has captured. The write has taken effect, so this is never refused.
+    pub(crate) async fn read_deferred(&self, deferred: Deferred) -> Outcome {
+        let is_light = cost::are_reads_within(&deferred.reads, self.config().limits.read_inline_records);
+        let read = |mut pace| async move { query::read_deferred(deferred, &mut pace).await };
+        self.evaluate(self.start_of(is_light, true), true, read).await
     }
 }

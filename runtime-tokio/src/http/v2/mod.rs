@@ -167,6 +167,6 @@ impl Api {
         if given.quorum {
             read_tree(&session, false).await?;
         }
-        self.read(&session, &path, &given)
+        self.read(&session, path, &given).await
     }
 }

@@ -1,5 +1,5 @@
 //! GET of keys. A directory is written piece by piece from one frozen state, so a large tree takes no memory.
-//! Workers write all pieces but the first.
+//! Workers write all pieces but the first, and that one too if its values may not be cached.
 use super::{
     Api, Session, error::Error, event::IndexHeaders, form::Parameters, node::Node, path::Path, tree,
 };
@@ -19,14 +19,23 @@ const PIECE_RECORDS: usize = 4096;
 
 impl Api {
     /// Serves a GET without `wait`. `caller`: the member, acting for a user who may read the tree.
-    pub fn read(&self, caller: &Session, path: &Path, given: &Parameters) -> Result<Response<Body>, Error> {
-        let update = caller.latest();
-        let keyspace = &update.view.keyspace;
-        let found = tree::find(keyspace, path);
-        self.counts.read(found.is_ok());
-        let mut listing = Listing::new(keyspace.clone(), found?, given.recursive);
-        let indexes = IndexHeaders::of(caller, keyspace.revision());
-        let first = listing.next_piece().unwrap_or_default();
+    pub async fn read(
+        &self,
+        caller: &Session,
+        path: Path,
+        given: &Parameters,
+    ) -> Result<Response<Body>, Error> {
+        let (keyspace, is_recursive) = (caller.latest().view.keyspace.clone(), given.recursive);
+        let (indexes, is_cached) =
+            (IndexHeaders::of(caller, keyspace.revision()), caller.trusts_page_cache(&keyspace));
+        let begun = async move {
+            let node = tree::find(&keyspace, &path)?;
+            let mut listing = Listing::new(keyspace, node, is_recursive);
+            Ok::<_, Error>((listing.next_piece().unwrap_or_default(), listing))
+        };
+        let begun = if is_cached { begun.await } else { workers::run(begun).await };
+        self.counts.read(begun.is_ok());
+        let (first, listing) = begun?;
         if listing.levels.is_empty() {
             return Ok(indexes.answer(first));
         }

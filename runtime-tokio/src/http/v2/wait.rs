@@ -9,6 +9,7 @@ use super::{
     path::Path,
     stats::Counts,
 };
+use crate::workers;
 use bytes::Bytes;
 use detcd_core::{ClientError, StateUpdate};
 use detcd_driver::WatchReplies;
@@ -25,6 +26,8 @@ use tonic::body::Body;
 
 /// The pause between two looks at the latest state: an event can arrive just before its state is published.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
+/// A worker converts the watch responses that have more events.
+const INLINE_EVENTS_MAX: usize = 256;
 
 impl Api {
     /// Serves a GET with `wait`. The response begins at once, as in etcd. `caller`: the member, acting for a user who may
@@ -57,8 +60,8 @@ impl Api {
             has_ended: false,
             _counted: Watcher::new(&self.counts),
         };
-        let body = StreamBody::new(stream::unfold(waiter, |mut waiter| async move {
-            let event = waiter.next().await?;
+        let body = StreamBody::new(stream::unfold(waiter, |waiter| async move {
+            let (event, waiter) = waiter.next().await?;
             Some((Ok::<_, Infallible>(Frame::data(event)), waiter))
         }));
         Ok(IndexHeaders::of(caller, revision).stream(Body::new(body)))
@@ -121,17 +124,22 @@ struct Waiter {
 impl Waiter {
     /// The next event. `None` after the only event, or if the history was compacted: the client learns that when it asks
     /// again.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next(mut self) -> Option<(Bytes, Waiter)> {
         while !self.has_ended {
             if let Some(event) = self.events.pop_front() {
                 self.has_ended = !self.is_stream;
-                return Some(event);
+                return Some((event, self));
             }
             let reply = self.replies.next().await.ok().filter(|reply| !reply.canceled)?;
-            for changes in reply.events.chunk_by(|a, b| revision(a) == revision(b)) {
-                let event = self.event(changes).await?;
-                self.events.extend(event.map(|event| event.json(false)));
-            }
+            let is_short = reply.events.len() <= INLINE_EVENTS_MAX;
+            let converted = async move {
+                for changes in reply.events.chunk_by(|a, b| revision(a) == revision(b)) {
+                    let event = self.event(changes).await?;
+                    self.events.extend(event.map(|event| event.json(false)));
+                }
+                Some(self)
+            };
+            self = if is_short { converted.await } else { workers::run(converted).await }?;
         }
         None
     }
