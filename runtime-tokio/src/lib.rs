@@ -58,9 +58,10 @@ pub fn serve_peers(
     listener: impl Into<socket::Listener>,
     security: tls::Security,
     opening: net::Opening<Node<Tokio>>,
+    threads: net::Threads,
     stopping: stop::Stopping,
 ) -> Running<()> {
-    start_serving_peers(listener.into(), security, opening, stopping)
+    start_serving_peers(listener.into(), security, opening, threads, stopping)
 }
 
 /// Has no type parameter, so that this crate compiles the code behind the box.
@@ -68,7 +69,8 @@ fn start_serving_peers(
     listener: socket::Listener,
     security: tls::Security,
     opening: net::Opening<Node<Tokio>>,
+    threads: net::Threads,
     stopping: stop::Stopping,
 ) -> Running<()> {
-    Box::pin(net::serve(listener, security, opening, stopping))
+    Box::pin(net::serve(listener, security, opening, threads, stopping))
 }

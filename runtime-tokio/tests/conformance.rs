@@ -9,7 +9,7 @@ use detcd_driver::{
 use detcd_runtime_tokio::{
     Tokio,
     disk::DataDir,
-    net::{Identity, Net, PeerFront, opening, serve},
+    net::{Identity, Net, PeerFront, Threads, opening, serve},
     stop::{Stop, stop},
     threads::Reactors,
     tls::Security,
@@ -77,11 +77,12 @@ async fn group(size: u64) -> Group {
         };
         let identity =
             Identity { member: member.id, cluster: ClusterId(0xc0f), peer_urls: member.peer_urls.clone() };
-        let net = Net::new(identity, Duration::from_secs(2), reactors.first().clone());
+        let threads = Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
+        let net = Net::new(identity, Duration::from_secs(2), threads.clone());
         let (stop, stopping) = stop();
         let (opener, opened) = opening();
         opener.open(net.clone(), Front);
-        tokio::spawn(serve(listener, Security::Plain, opened, stopping));
+        tokio::spawn(serve(listener, Security::Plain, opened, threads, stopping));
         let folder = Folder::new();
         let rt = Tokio::new(DataDir::open(&folder.0).unwrap(), net, reactors.clone());
         group.members.push(Participant { member, rt });

@@ -108,12 +108,17 @@ pub async fn start(
     let owner = detcd_driver::owner(&disk).await.map_err(located)?;
     let (stop, stopping) = stop::stop();
     let (opener, opening) = net::opening();
+    let peer_threads =
+        net::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
     let mut peers = Vec::new();
     for (listener, security) in
         asynchronous(&listeners.peer, reactors.consensus())?.into_iter().chain(peer_sockets)
     {
         let address = listener.to_string();
-        peers.push((address, serve_peers(listener, security, opening.clone(), stopping.clone())));
+        peers.push((
+            address,
+            serve_peers(listener, security, opening.clone(), peer_threads.clone(), stopping.clone()),
+        ));
     }
     let found = find_cluster(settings, owner.is_some(), notifier).await?;
     let settings = found.as_ref().map_or(settings, |found| &found.settings);
@@ -152,7 +157,7 @@ pub async fn start(
     if forcing.is_due {
         tracing::warn!("forced a new one-member cluster from the existing data");
     }
-    let net = Net::new(identity, dialer, reactors.consensus().clone());
+    let net = Net::new(identity, dialer, peer_threads);
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
     let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);

@@ -15,8 +15,8 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use std::{
     fmt, io,
-    sync::{Arc, OnceLock},
-    time::Duration,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::{Duration, Instant},
 };
 use tokio::{
     net::{TcpStream, UnixStream},
@@ -64,6 +64,25 @@ pub struct Connection {
     requests: SendRequest<Full<Bytes>>,
     route: Route,
     _task: AbortOnDrop,
+}
+
+/// Connections to one peer that wait for another call, oldest first. There are never more than calls were in flight.
+#[derive(Default)]
+pub struct IdleConnections(Mutex<Vec<(Connection, String, Instant)>>);
+
+impl IdleConnections {
+    /// The most recently used connection to this URL. etcd closes a connection that was idle for [`TIMEOUT`].
+    pub fn take(&self, url: &str) -> Option<Connection> {
+        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let expired =
+            idle.partition_point(|(_, _, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
+        idle.drain(..expired);
+        std::iter::from_fn(|| idle.pop()).find(|(_, to, _)| to == url).map(|(connection, ..)| connection)
+    }
+
+    pub fn keep(&self, connection: Connection, url: String) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((connection, url, Instant::now()));
+    }
 }
 
 /// Where the requests of a connection go.

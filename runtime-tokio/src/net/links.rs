@@ -6,6 +6,7 @@ use super::{
     headers::Identity,
     local::Local,
     peer::{LinkMeters, Peer},
+    placement::Threads,
     post, probe, upload,
 };
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
@@ -16,10 +17,7 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
-use tokio::{
-    runtime::Handle,
-    sync::{Mutex, mpsc},
-};
+use tokio::sync::{Mutex, mpsc};
 
 /// Messages queued for the driver.
 const MESSAGES_MAX: usize = 4096;
@@ -74,13 +72,13 @@ fn open(local: &Arc<Local>, id: MemberId, urls: Vec<String>) -> Arc<Peer> {
 }
 
 impl Net {
-    pub fn new(identity: Identity, dialer: impl Into<Dialer>, reactor: Handle) -> Net {
+    pub fn new(identity: Identity, dialer: impl Into<Dialer>, threads: Threads) -> Net {
         let dialer = dialer.into();
         let (messages, arrived_messages) = mpsc::channel(MESSAGES_MAX);
         let (events, arrived_events) = mpsc::unbounded_channel();
         let (snapshots, arrived_snapshots) = mpsc::channel(SNAPSHOTS_MAX);
         Net(Arc::new(Shared {
-            local: Arc::new(Local { identity, dialer, reactor, messages, events }),
+            local: Arc::new(Local { identity, dialer, threads, messages, events }),
             peers: RwLock::default(),
             arrivals: Mutex::new((arrived_messages, arrived_events)),
             snapshots,
@@ -208,7 +206,9 @@ impl detcd_driver::Net for Net {
         let peer = self.peer(to).ok_or(CallFailed::Unreachable)?;
         let local = self.0.local.clone();
         // The caller's thread may have no I/O driver.
-        let answer = self.0.local.reactor.spawn(async move { post::call(&local, &peer, call).await });
+        let answer = self.0.local.threads.serving.spawn(async move { post::call(&local, &peer, call).await });
+        // Closes the connection if the caller is cancelled.
+        let _abort = AbortOnDrop(answer.abort_handle());
         answer.await.unwrap_or(Err(CallFailed::Unreachable))
     }
 
@@ -220,7 +220,8 @@ impl detcd_driver::Net for Net {
     ) -> Result<(), StreamFailed> {
         let peer = self.peer(MemberId(message.to)).ok_or(StreamFailed::Broken)?;
         let local = self.0.local.clone();
-        let mut sending = self.0.local.reactor.spawn(upload::send(local, peer, message, skipped, body));
+        let mut sending =
+            self.0.local.threads.serving.spawn(upload::send(local, peer, message, skipped, body));
         // Ends the transfer if the caller is cancelled.
         let _abort = AbortOnDrop(sending.abort_handle());
         (&mut sending).await.unwrap_or(Err(StreamFailed::Broken))

@@ -1,13 +1,13 @@
 //! This member's side of all links: its identity, and the queues to its driver.
-use super::{client::Dialer, headers::Identity};
+use super::{client::Dialer, headers::Identity, placement::Threads};
 use detcd_driver::Arrival;
 use std::future::Future;
-use tokio::{runtime::Handle, sync::mpsc, task::AbortHandle};
+use tokio::{sync::mpsc, task::AbortHandle};
 
 pub struct Local {
     pub identity: Identity,
     pub dialer: Dialer,
-    pub reactor: Handle,
+    pub threads: Threads,
     pub messages: mpsc::Sender<Arrival>,
     /// Link events are few and must not be lost, so they bypass the bounded queue.
     pub events: mpsc::UnboundedSender<Arrival>,
@@ -15,7 +15,7 @@ pub struct Local {
 
 impl Local {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        self.reactor.spawn(task).abort_handle()
+        self.threads.consensus.spawn(task).abort_handle()
     }
 
     pub fn report(&self, event: Arrival) {

@@ -2,7 +2,7 @@
 //!
 //! Sending never blocks. A message that finds its queue full is dropped and reported as `Lost`, so that the core retries
 //! instead of waiting for a response.
-use super::{frame::Stream, local::Local};
+use super::{client::IdleConnections, frame::Stream, local::Local};
 use detcd_core::{MemberId, Span};
 use detcd_driver::{
     Arrival,
@@ -31,6 +31,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Peer {
     pub id: MemberId,
     pub meters: Arc<LinkMeters>,
+    pub idle: IdleConnections,
     /// Peer URLs; the next one to dial is first.
     urls: Mutex<Vec<String>>,
     append: Outgoing,
@@ -122,6 +123,7 @@ impl Peer {
         let peer = Peer {
             id,
             meters: Arc::default(),
+            idle: IdleConnections::default(),
             urls: Mutex::new(urls),
             append: Outgoing::default(),
             message: Outgoing::default(),

@@ -8,7 +8,7 @@ use super::{
     renewals,
     version::VersionJson,
 };
-use crate::answer;
+use crate::{answer, workers};
 use bytes::Bytes;
 use detcd_core::{ClientError, checkpoint::Sums};
 use detcd_driver::{Arrival, CallFailed, PeerAnswer, PeerCall};
@@ -98,7 +98,7 @@ async fn post(local: &Local, peer: &Peer, kept: &mut Option<Connection>, message
     Some(())
 }
 
-/// Sends one request on a new connection.
+/// Sends one request. Lease calls are frequent and can be repeated, so they reuse connections.
 pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
     let url = peer.url().ok_or(CallFailed::Unreachable)?;
     let lost = |_: ConnectionError| CallFailed::Unreachable;
@@ -108,10 +108,21 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
         PeerCall::HashKv { .. } => HASH_TIMEOUT,
         _ => local.dialer.read_timeout,
     };
-    let mut connection = Connection::open(&url, &local.dialer).await.map_err(|_| {
-        peer.try_another_url(&url);
-        CallFailed::Unreachable
-    })?;
+    let is_lease = matches!(call, PeerCall::KeepAlive(_) | PeerCall::Renew(_) | PeerCall::TimeToLive(_));
+    let mut kept = None;
+    while is_lease && let Some(mut connection) = peer.idle.take(&url) {
+        if connection.is_usable().await {
+            kept = Some(connection);
+            break;
+        }
+    }
+    let mut connection = match kept {
+        Some(connection) => connection,
+        None => Connection::open(&url, &local.dialer).await.map_err(|_| {
+            peer.try_another_url(&url);
+            CallFailed::Unreachable
+        })?,
+    };
     let (promotion, partial);
     let (method, path, body) = match &call {
         PeerCall::KeepAlive(request) => (Method::POST, "/leases", request.encode_to_vec()),
@@ -153,20 +164,21 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
         .await
         .map_err(lost)?;
     let status = answer.status();
+    // A lease can have any number of keys.
+    let bytes_max =
+        if matches!(call, PeerCall::TimeToLive(_)) { i32::MAX as usize } else { ANSWER_BYTES_MAX };
+    let body = Limited::new(answer.into_body(), bytes_max).collect();
+    let body = tokio::time::timeout(local.dialer.read_timeout, body).await.ok().and_then(Result::ok);
+    if is_lease && body.is_some() {
+        peer.idle.keep(connection, url);
+    }
     match status {
         StatusCode::OK | StatusCode::PRECONDITION_FAILED | StatusCode::BAD_REQUEST => {}
         StatusCode::NOT_FOUND => return Err(CallFailed::NotFound),
         StatusCode::REQUEST_TIMEOUT => return Err(CallFailed::TimedOut),
         _ => return Err(CallFailed::Refused),
     }
-    let body = tokio::time::timeout(
-        local.dialer.read_timeout,
-        Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect(),
-    )
-    .await
-    .map_err(|_| CallFailed::Unreachable)?
-    .map_err(|_| CallFailed::Unreachable)?
-    .to_bytes();
+    let body = body.ok_or(CallFailed::Unreachable)?.to_bytes();
     if status != StatusCode::OK {
         let text = String::from_utf8_lossy(&body);
         return Err(match &call {
@@ -183,7 +195,8 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
         PeerCall::KeepAlive(_) => pb::LeaseKeepAliveResponse::decode(body).map(PeerAnswer::KeepAlive).ok(),
         PeerCall::Renew(_) => renewals::read_ttls(&body).map(PeerAnswer::Renewed),
         PeerCall::TimeToLive(_) => {
-            leasepb::LeaseInternalResponse::decode(body).map(PeerAnswer::TimeToLive).ok()
+            let decoded = workers::work_on(body.len(), move || leasepb::LeaseInternalResponse::decode(body));
+            decoded.await.map(PeerAnswer::TimeToLive).ok()
         }
         PeerCall::Draft { .. } => Sums::decode(&body).map(PeerAnswer::Draft),
         PeerCall::HashKv { .. } => {

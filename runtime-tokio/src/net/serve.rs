@@ -8,6 +8,7 @@ use super::{
     members,
     opening::Opening,
     peer::LinkMeters,
+    placement::{Placement, Threads},
     post::{FROM_REMOVED, NOT_LEARNER, NOT_READY, PARTIAL_PATH},
     renewals, upload,
     version::VersionJson,
@@ -20,6 +21,7 @@ use crate::{
     socket::Listener,
     stop::Stopping,
     tls::Security,
+    workers,
 };
 use bytes::{Bytes, BytesMut};
 use detcd_core::{ClientError, Member, MemberId, checkpoint::Beginning};
@@ -52,6 +54,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5_000 / 3);
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Maximum size of a request outside Raft, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// Estimates the size of a key list without visiting it.
+const KEY_BYTES_TYPICAL: usize = 64;
 
 /// Handles requests outside Raft.
 pub trait PeerFront: Clone + Send + Sync + 'static {
@@ -65,6 +69,7 @@ pub async fn serve(
     listener: impl Into<Listener>,
     security: Security,
     opening: Opening<impl PeerFront>,
+    threads: Threads,
     mut stopping: Stopping,
 ) {
     let listener = listener.into();
@@ -84,13 +89,15 @@ pub async fn serve(
         };
         let (opening, mut stopping) = (opening.clone(), stopping.clone());
         let security = security.clone();
-        tokio::spawn(async move {
+        let placement = Placement::new(threads.clone());
+        placement.clone().spawn(Box::pin(async move {
             let Some(stream) = security.secure(stream).await else { return };
             let cut = Arc::new(Notify::new());
             let service = service_fn(|request| {
-                let (opening, cut) = (opening.clone(), cut.clone());
+                let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
                 let request = ReadToEnd::of(request);
                 async move {
+                    placement.move_for(request.uri().path()).await;
                     Ok::<_, Infallible>(match opening.wait(request.headers()).await {
                         Some((net, front)) => answer(net, front, cut, request).await,
                         None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
@@ -106,7 +113,7 @@ pub async fn serve(
                 () = cut.notified() => {}
                 () = stopping.cut() => {}
             }
-        });
+        }));
     }
 }
 
@@ -214,7 +221,6 @@ fn message_stream(net: &Net, peer: MemberId, stream: Stream, cut: Arc<Notify>) -
         messages,
         meters: peer.meters.clone(),
         encoder: Encoder::new(stream),
-        waiting: Vec::new(),
         bytes: BytesMut::new(),
         heartbeat: Box::pin(tokio::time::sleep(HEARTBEAT_INTERVAL)),
     };
@@ -228,7 +234,6 @@ pub struct MessageStream {
     messages: mpsc::Receiver<raftpb::Message>,
     meters: Arc<LinkMeters>,
     encoder: Encoder,
-    waiting: Vec<raftpb::Message>,
     bytes: BytesMut,
     heartbeat: Pin<Box<Sleep>>,
 }
@@ -242,16 +247,12 @@ impl Body for MessageStream {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let this = &mut *self;
-        // Batches all queued messages into one write.
+        // Batches queued messages into one write. One at a time, since each can have a megabyte to copy.
         while this.bytes.len() < CHUNK_BYTES {
-            match this.messages.poll_recv_many(context, &mut this.waiting, 64) {
-                Poll::Ready(0) if this.bytes.is_empty() => return Poll::Ready(None),
-                Poll::Ready(0) | Poll::Pending => break,
-                Poll::Ready(_) => {
-                    for message in this.waiting.drain(..) {
-                        this.encoder.message(&message, &mut this.bytes);
-                    }
-                }
+            match this.messages.poll_recv(context) {
+                Poll::Ready(None) if this.bytes.is_empty() => return Poll::Ready(None),
+                Poll::Ready(None) | Poll::Pending => break,
+                Poll::Ready(Some(message)) => this.encoder.message(&message, &mut this.bytes),
             }
         }
         if this.bytes.is_empty() && this.heartbeat.as_mut().poll(context).is_ready() {
@@ -429,7 +430,10 @@ async fn lease(front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
     let bytes = match front.call(call).await {
         Ok(PeerAnswer::KeepAlive(answer)) => answer.encode_to_vec(),
         Ok(PeerAnswer::Renewed(ttls)) => renewals::write_ttls(&ttls),
-        Ok(PeerAnswer::TimeToLive(answer)) => answer.encode_to_vec(),
+        Ok(PeerAnswer::TimeToLive(answer)) => {
+            let keys = answer.lease_time_to_live_response.as_ref().map_or(0, |response| response.keys.len());
+            workers::work_on(keys * KEY_BYTES_TYPICAL, move || answer.encode_to_vec()).await
+        }
         Err(CallFailed::NotFound) => return text(StatusCode::NOT_FOUND, "lease not found"),
         Err(CallFailed::TimedOut) => {
             let why = "waiting for node to catch up its applied index has timed out";

@@ -85,11 +85,11 @@ async fn listen() -> TcpListener {
 fn start(id: u64, cluster: ClusterId, listener: TcpListener) -> Node {
     let address = listener.local_addr().unwrap();
     let identity = Identity { member: MemberId(id), cluster, peer_urls: vec![format!("http://{address}")] };
-    let net = Net::new(identity, Duration::from_secs(2), Handle::current());
+    let net = Net::new(identity, Duration::from_secs(2), Threads::single(Handle::current()));
     let (stop, stopped) = stop();
     let (opener, opened) = opening();
     opener.open(net.clone(), Front(vec![member(id, address)]));
-    tokio::spawn(serve(listener, Security::Plain, opened, stopped));
+    tokio::spawn(serve(listener, Security::Plain, opened, Threads::single(Handle::current()), stopped));
     Node { net, stop, address }
 }
 
@@ -532,7 +532,7 @@ async fn the_read_timeout_ends_a_call_to_a_silent_peer() {
     let ask = async |read_timeout| {
         let identity = Identity { member: MemberId(1), cluster: CLUSTER, peer_urls: vec![] };
         let dialer = Dialer { read_timeout, ..Dialer::from(Duration::from_secs(2)) };
-        let net = Net::new(identity, dialer, Handle::current());
+        let net = Net::new(identity, dialer, Threads::single(Handle::current()));
         net.set_peers(std::slice::from_ref(&peer), &[]);
         net.call(MemberId(2), PeerCall::Version).await
     };
@@ -547,7 +547,7 @@ async fn members_that_found_a_cluster_do_not_wait_for_each_other() {
     let listener = listen().await;
     let urls = [format!("http://{}", listener.local_addr().unwrap())];
     let ((opener, opened), (_stop, stopping)) = (opening::<Front>(), stop());
-    tokio::spawn(serve(listener, Security::Plain, opened, stopping));
+    tokio::spawn(serve(listener, Security::Plain, opened, Threads::single(Handle::current()), stopping));
     // Far longer than the answer takes.
     let dialer = Dialer::from(Duration::from_secs(60));
     let unknown = timeout(Duration::from_millis(900), cluster_at(&urls, Asker::Founder, &dialer)).await;
@@ -557,7 +557,7 @@ async fn members_that_found_a_cluster_do_not_wait_for_each_other() {
     let net = Net::new(
         Identity { member: MemberId(1), cluster: CLUSTER, peer_urls: Vec::new() },
         dialer.clone(),
-        Handle::current(),
+        Threads::single(Handle::current()),
     );
     let open = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
