@@ -3,7 +3,11 @@
 mod journal;
 mod rotation;
 
-use detcd_runtime_tokio::{clock, log::FIELDS, recorder};
+use detcd_runtime_tokio::{
+    clock,
+    log::{self, FIELDS, Queue},
+    recorder,
+};
 use journal::Journal;
 pub(crate) use rotation::{RotatedFile, Rotation};
 use serde_json::Value;
@@ -13,7 +17,7 @@ use std::{
     fs::OpenOptions,
     io::{self, Write},
     path::Path,
-    sync::{Mutex, PoisonError},
+    sync::Arc,
 };
 use tracing::{
     Event, Level, Subscriber,
@@ -53,7 +57,10 @@ pub fn start(flags: &Flags<'_>) -> Result<(), String> {
         Err(error) => (Settings::default(), Some(error)),
     };
     let Settings { filter, format, outputs } = settings;
-    let lines = Lines { format, outputs: Mutex::new(outputs) };
+    let queues = outputs.into_iter().map(|output| Queue::start(Writer { format, output }));
+    let queues =
+        queues.collect::<io::Result<_>>().map_err(|error| format!("cannot start the logger: {error}"))?;
+    let lines = Lines { format, queues };
     tracing_subscriber::registry()
         .with(lines.with_filter(filter))
         .try_init()
@@ -71,6 +78,7 @@ pub fn start(flags: &Flags<'_>) -> Result<(), String> {
         tracing::error!(fatal = true, place, "{why}");
         // The last turns of the core explain the panic.
         recorder::finish();
+        log::flush();
         // Any failed assertion makes this member untrustworthy. Go exits with the same code.
         std::process::exit(2);
     }));
@@ -159,7 +167,50 @@ enum Format {
 
 struct Lines {
     format: Format,
-    outputs: Mutex<Vec<Output>>,
+    /// One for each output, so that a blocked output does not cost the others their lines.
+    queues: Vec<Queue<Arc<Line>>>,
+}
+
+struct Line {
+    level: &'static str,
+    caller: String,
+    text: String,
+}
+
+impl Line {
+    fn new(format: Format, level: &'static str, caller: String, fields: &Fields) -> Line {
+        let head: [&str; 4] = [level, &clock::rfc3339(clock::wall_nanos(), 6), &caller, &fields.message];
+        let text = match format {
+            Format::Json => json_line(head, &fields.rest),
+            Format::Console => console_line(head, &fields.rest),
+        };
+        Line { level, caller, text }
+    }
+}
+
+struct Writer {
+    format: Format,
+    output: Output,
+}
+
+impl log::Output<Arc<Line>> for Writer {
+    fn write(&mut self, line: &Arc<Line>) {
+        let Line { level, caller, text } = &**line;
+        // There is no place to report a failed write.
+        match &mut self.output {
+            Output::Stream(stream) => stream.write_all(text.as_bytes()).and_then(|()| stream.flush()).ok(),
+            Output::Journal(journal) => journal
+                .send(level, caller, text.trim_end())
+                .or_else(|_| io::stderr().write_all(text.as_bytes()))
+                .ok(),
+        };
+    }
+
+    fn write_gap(&mut self, dropped: u64) {
+        let message = "dropped log lines because the output was too slow".to_string();
+        let fields = Fields { message, fatal: false, rest: vec![("lines".into(), dropped.into())] };
+        self.write(&Arc::new(Line::new(self.format, "warn", caller(file!(), line!()), &fields)));
+    }
 }
 
 impl<S: Subscriber> Layer<S> for Lines {
@@ -175,22 +226,9 @@ impl<S: Subscriber> Layer<S> for Lines {
             Level::DEBUG | Level::TRACE => "debug",
         };
         let caller = caller(facts.file().unwrap_or_default(), facts.line().unwrap_or_default());
-        let head: [&str; 4] = [level, &clock::rfc3339(clock::wall_nanos(), 6), &caller, &fields.message];
-        let line = match self.format {
-            Format::Json => json_line(head, &fields.rest),
-            Format::Console => console_line(head, &fields.rest),
-        };
-        for output in self.outputs.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
-            // There is no place to report a failed write.
-            match output {
-                Output::Stream(stream) => {
-                    stream.write_all(line.as_bytes()).and_then(|()| stream.flush()).ok()
-                }
-                Output::Journal(journal) => journal
-                    .send(level, &caller, line.trim_end())
-                    .or_else(|_| io::stderr().write_all(line.as_bytes()))
-                    .ok(),
-            };
+        let line = Arc::new(Line::new(self.format, level, caller, &fields));
+        for queue in &self.queues {
+            queue.push(line.clone(), line.text.len(), fields.fatal);
         }
     }
 }

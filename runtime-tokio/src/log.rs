@@ -1,4 +1,8 @@
 //! The server's log, and the end of a process that cannot continue.
+mod queue;
+
+pub use queue::{Output, Queue, dropped_lines, flush};
+
 use crate::recorder;
 use detcd_core::{Line, line::Value};
 use detcd_driver::{Fault, Level};
@@ -47,5 +51,6 @@ fn fields(line: &Line) -> String {
 pub fn fatal(why: &Fault) -> ! {
     tracing::error!(fatal = true, "{}", why.0);
     recorder::finish();
+    flush();
     std::process::exit(1);
 }

@@ -1,5 +1,5 @@
 //! The server.
-use detcd_runtime_tokio::profile::Sampled;
+use detcd_runtime_tokio::{log, profile::Sampled};
 use std::process::ExitCode;
 
 #[cfg(not(feature = "mimalloc"))]
@@ -15,7 +15,9 @@ fn main() -> ExitCode {
     #[cfg(feature = "mimalloc")]
     memory::return_unused();
     let args: Vec<String> = std::env::args().skip(1).collect();
-    detcd::server::main(&args)
+    let code = detcd::server::main(&args);
+    log::flush();
+    code
 }
 
 #[cfg(feature = "mimalloc")]

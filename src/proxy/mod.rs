@@ -69,6 +69,8 @@ pub fn main() -> ExitCode {
         Ok(Command::GrpcProxy(GrpcProxy::Start(args))) => args.run().map_err(|error| Exit::logged(&error)),
         Err(error) => return refuse(line, &error),
     };
+    // The log precedes the final error.
+    detcd_runtime_tokio::log::flush();
     finish(result)
 }
 

@@ -22,6 +22,11 @@ pub fn add(families: &mut Families, started: f64) {
         "Start time of the process since unix epoch in seconds.",
         started,
     );
+    families.counter(
+        "etcd_log_lines_dropped_total",
+        "Log lines that were dropped because an output was too slow.",
+        crate::log::dropped_lines(),
+    );
     let Ok(me) = Process::myself() else { return };
     if let Ok(stat) = me.stat() {
         let seconds = (stat.utime + stat.stime) as f64 / ticks_per_second() as f64;

@@ -1,0 +1,137 @@
+//! The queue between the threads that log and one output. A dedicated thread writes, so an output that blocks, such as a
+//! pipe without a reader, costs lines and never delays a request or a heartbeat.
+use std::{
+    io,
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+/// Bytes that wait for one output, besides the batch that is being written.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// How long an exit waits for outputs that block.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Lines that are queued or being written, over all outputs.
+static UNWRITTEN: AtomicU64 = AtomicU64::new(0);
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+
+/// The lines that were dropped since the start, summed over all outputs.
+pub fn dropped_lines() -> u64 {
+    DROPPED.load(Ordering::Relaxed)
+}
+
+/// Waits until the queued lines are written, for a bounded time. Every exit of a process with a logger calls it.
+pub fn flush() {
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    while UNWRITTEN.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// A destination of lines. Its methods may block.
+pub trait Output<L>: Send + 'static {
+    fn write(&mut self, line: &L);
+    /// Reports that lines are missing at this position.
+    fn write_gap(&mut self, dropped: u64);
+}
+
+pub struct Queue<L>(Arc<(Mutex<Waiting<L>>, Condvar)>);
+
+struct Waiting<L> {
+    /// Each line with the number of lines that were dropped after it.
+    lines: Vec<(L, u64)>,
+    bytes: usize,
+}
+
+fn lock<L>(waiting: &Mutex<Waiting<L>>) -> MutexGuard<'_, Waiting<L>> {
+    waiting.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<L: Send + 'static> Queue<L> {
+    /// Starts the writer thread, which runs until the process exits.
+    pub fn start(mut output: impl Output<L>) -> io::Result<Queue<L>> {
+        let queue = Queue(Arc::new((Mutex::new(Waiting { lines: Vec::new(), bytes: 0 }), Condvar::new())));
+        let writer = Queue(queue.0.clone());
+        thread::Builder::new().name("log-output".to_string()).spawn(move || {
+            loop {
+                for (line, dropped) in writer.take() {
+                    output.write(&line);
+                    if dropped > 0 {
+                        output.write_gap(dropped);
+                    }
+                    UNWRITTEN.fetch_sub(1, Ordering::Release);
+                }
+            }
+        })?;
+        Ok(queue)
+    }
+
+    fn take(&self) -> Vec<(L, u64)> {
+        let (waiting, arrived) = &*self.0;
+        let waiting = arrived.wait_while(lock(waiting), |waiting| waiting.lines.is_empty());
+        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
+        waiting.bytes = 0;
+        std::mem::take(&mut waiting.lines)
+    }
+
+    /// Never waits for the output. A full queue drops the line, unless it `is_fatal`: that line explains the exit.
+    pub fn push(&self, line: L, bytes: usize, is_fatal: bool) {
+        let (waiting, arrived) = &*self.0;
+        let mut waiting = lock(waiting);
+        if waiting.bytes >= QUEUED_BYTES_MAX
+            && !is_fatal
+            && let Some((_, dropped)) = waiting.lines.last_mut()
+        {
+            *dropped += 1;
+            DROPPED.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        UNWRITTEN.fetch_add(1, Ordering::Relaxed);
+        waiting.bytes += bytes;
+        waiting.lines.push((line, 0));
+        let was_empty = waiting.lines.len() == 1;
+        drop(waiting);
+        if was_empty {
+            arrived.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::{SyncSender, sync_channel};
+
+    /// Blocks until the test reads. A gap is an `Err`.
+    impl Output<u64> for SyncSender<Result<u64, u64>> {
+        fn write(&mut self, line: &u64) {
+            self.send(Ok(*line)).unwrap();
+        }
+
+        fn write_gap(&mut self, dropped: u64) {
+            self.send(Err(dropped)).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_blocked_output_gets_lines_in_order_and_the_size_of_each_gap() {
+        let (output, written) = sync_channel(0);
+        let queue = Queue::start(output).unwrap();
+        for line in 0..=1000 {
+            queue.push(line, QUEUED_BYTES_MAX / 10, line == 1000);
+        }
+        let (mut next, mut dropped) = (0, 0);
+        while next <= 1000 {
+            match written.recv().unwrap() {
+                Ok(line) => assert_eq!(line, std::mem::replace(&mut next, line + 1)),
+                Err(gap) => (next, dropped) = (next + gap, dropped + gap),
+            }
+        }
+        assert!((978..1000).contains(&dropped), "{dropped}");
+        assert_eq!(dropped_lines(), dropped);
+    }
+}
