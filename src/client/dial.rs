@@ -64,7 +64,9 @@ impl Dialer {
                 .http2_keep_alive_interval(settings.keepalive_time.max(KEEPALIVE_MIN))
                 .keep_alive_timeout(settings.keepalive_timeout)
                 .initial_stream_window_size(1 << 20)
-                .initial_connection_window_size(1 << 22);
+                // h2 closes the connection when the overhead of unread small frames exceeds half of this window.
+                .initial_connection_window_size(1 << 30)
+                .http2_max_local_error_reset_streams(None);
             let tls = tls.clone().filter(|_| is_secure);
             Ok(Target {
                 address: address.clone(),

@@ -7,12 +7,13 @@ use super::{
     upstream::{ANSWER_TIMEOUT, Upstream},
 };
 use crate::client::error::is_local;
+use detcd_core::Limits;
 use detcd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use std::{
     collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use tokio::{
     sync::{
@@ -24,9 +25,6 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tonic::{Request, Response, Status, Streaming, codegen::tokio_stream::Stream};
-
-/// Maximum number of responses that a client has not read.
-const UNREAD_MAX: usize = 16;
 
 type Answer = Result<LeaseKeepAliveResponse, Status>;
 
@@ -70,26 +68,28 @@ impl KeepAlives {
     ) -> Result<Response<Answers>, Status> {
         let shared = self.stream(Caller::of(request.metadata()));
         let mut requests = request.into_inner();
-        let (sender, answers) = channel(UNREAD_MAX);
+        // Bounds the renewals of this client that are in flight or unread.
+        let (sender, answers) = channel(Limits::default().lease_renewals_in_flight);
+        let renewals = shared.clone();
         let task = tokio::spawn(async move {
-            loop {
-                let answer = match requests.message().await {
-                    Ok(Some(LeaseKeepAliveRequest { id })) => {
-                        let (answer, answered) = oneshot::channel();
-                        // A lost renewal drops its sender, which is an error below.
-                        shared.send(Renewal { id, answer }).ok();
-                        answered.await.unwrap_or_else(|_| Err(Status::unavailable("the renewal was lost")))
-                    }
-                    Ok(None) => return,
-                    Err(why) => Err(why),
-                };
-                let is_last = answer.is_err();
-                if sender.send(answer).await.is_err() || is_last {
-                    return;
+            while let Ok(place) = sender.reserve().await
+                && let Some(request) = requests.message().await.transpose()
+            {
+                let (answer, answered) = oneshot::channel();
+                place.send(answered);
+                match request {
+                    // A lost renewal drops its sender, which `Answers` reports.
+                    Ok(LeaseKeepAliveRequest { id }) => drop(renewals.send(Renewal { id, answer })),
+                    Err(why) => return drop(answer.send(Err(why))),
                 }
             }
         });
-        Ok(Response::new(Answers { answers, _task: AbortOnDrop(task.abort_handle()) }))
+        Ok(Response::new(Answers {
+            answers,
+            next: None,
+            _shared: shared,
+            _task: AbortOnDrop(task.abort_handle()),
+        }))
     }
 }
 
@@ -149,9 +149,12 @@ async fn renew(upstream: Arc<Upstream>, caller: Caller, mut renewals: UnboundedR
     }
 }
 
-/// The responses to one client.
+/// The responses to one client, in request order. tonic ends the stream at the first error.
 pub struct Answers {
-    answers: Receiver<Answer>,
+    answers: Receiver<oneshot::Receiver<Answer>>,
+    next: Option<oneshot::Receiver<Answer>>,
+    /// Keeps the shared stream open for a client that has sent its last request.
+    _shared: UnboundedSender<Renewal>,
     _task: AbortOnDrop,
 }
 
@@ -159,6 +162,12 @@ impl Stream for Answers {
     type Item = Answer;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Answer>> {
-        self.answers.poll_recv(context)
+        if self.next.is_none() {
+            self.next = ready!(self.answers.poll_recv(context));
+        }
+        let Some(next) = &mut self.next else { return Poll::Ready(None) };
+        let answer = ready!(Pin::new(next).poll(context));
+        self.next = None;
+        Poll::Ready(Some(answer.unwrap_or_else(|_| Err(Status::unavailable("the renewal was lost")))))
     }
 }

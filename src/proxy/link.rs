@@ -86,7 +86,9 @@ impl KeptLink {
             .endpoint(is_secure)?
             .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW);
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            // Each response that crosses the cancellation of its call counts, over the lifetime of the connection.
+            .http2_max_local_error_reset_streams(None);
         if !settings.ping_interval.is_zero() {
             endpoint = endpoint
                 .http2_keep_alive_interval(settings.ping_interval.max(PING_INTERVAL_MIN))

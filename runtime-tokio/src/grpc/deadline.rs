@@ -1,10 +1,12 @@
 //! Enforces `grpc-timeout` on the server: a client that lost its connection cannot cancel its call.
+use crate::http::expiring::expire_at;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Response};
 use hyper::body::{Frame, SizeHint};
 use std::{
     future::Future,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -60,11 +62,16 @@ pub async fn limit<T>(
     timeout_at(deadline, call).await.unwrap_or_else(|_| Err(too_late()))
 }
 
-/// Cuts the stream of a response at the deadline.
+/// Cuts the stream of a response at the deadline: with a status, or with a reset if the client does not read.
 pub fn limit_stream(deadline: Option<Instant>, response: Response<Body>) -> Response<Body> {
     let Some(deadline) = deadline else { return response };
     response.map(|body| {
-        Body::new(DeadlineBody { body, deadline: Box::pin(sleep_until(deadline)), is_over: false })
+        Body::new(DeadlineBody {
+            body,
+            deadline: Box::pin(sleep_until(deadline)),
+            is_over: false,
+            _expiry: expire_at(deadline),
+        })
     })
 }
 
@@ -77,6 +84,7 @@ struct DeadlineBody {
     body: Body,
     deadline: Pin<Box<Sleep>>,
     is_over: bool,
+    _expiry: Arc<()>,
 }
 
 impl hyper::body::Body for DeadlineBody {

@@ -39,6 +39,7 @@ pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send 
         let why = tokio::select! {
             why = feed => why,
             why = interrupted => Some(why),
+            () = sender.closed() => None,
         };
         if let Some(why) = why {
             // The send fails if the client has disconnected.

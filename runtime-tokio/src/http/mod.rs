@@ -1,7 +1,9 @@
 //! The client port: gRPC over HTTP/2, the JSON gateway and status pages over HTTP/1, distinguished by the connection's first
 //! bytes.
 mod access;
+mod closed;
 mod cork;
+pub(crate) mod expiring;
 mod gateway;
 mod metrics;
 mod pages;

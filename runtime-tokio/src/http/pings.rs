@@ -2,10 +2,15 @@
 //!
 //! The HTTP/2 library answers pings without reporting them, so this layer reads the frame headers of the connection. It
 //! ignores connections that do not start with the HTTP/2 preface.
+//!
+//! The frame headers also serve to replace two limits of h2, which count over the lifetime of a connection and so hit legal
+//! clients. Empty DATA frames are hidden from h2. A client that causes stream errors and does not read is not read either.
+use super::closed;
 use detcd_authority::PREFACE;
 use std::{
     collections::BTreeSet,
     io,
+    net::SocketAddr,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -20,18 +25,23 @@ const HEAD_BYTES: usize = 9;
 const EARLY_PINGS_MAX: u32 = 2;
 /// Minimum time between pings of a client without calls, as in grpc-go.
 const IDLE_MIN: Duration = Duration::from_secs(2 * 60 * 60);
+/// Frames that can each queue a response or a reset, and are accepted while the client does not read.
+const UNANSWERED_MAX: u32 = 1 << 16;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
+/// A frame type without a meaning, which a receiver ignores (RFC 9113 §4.1).
+const IGNORED: u8 = 0xff;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const ENHANCE_YOUR_CALM: u32 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Frame {
+    length: usize,
     kind: u8,
     flags: u8,
     stream: u32,
@@ -51,7 +61,8 @@ impl FrameScanner {
         self.seen == 0 && self.rest == 0
     }
 
-    fn scan(&mut self, mut bytes: &[u8], mut found: impl FnMut(Frame)) {
+    /// `found` gets each frame, and the number of bytes after its header.
+    fn scan(&mut self, mut bytes: &[u8], mut found: impl FnMut(Frame, usize)) {
         while !bytes.is_empty() {
             let skipped = self.rest.min(bytes.len());
             self.rest -= skipped;
@@ -67,7 +78,8 @@ impl FrameScanner {
                 self.seen = 0;
                 let [a, b, c, kind, flags, s0, s1, s2, s3] = self.head;
                 self.rest = u32::from_be_bytes([0, a, b, c]) as usize;
-                found(Frame { kind, flags, stream: u32::from_be_bytes([s0, s1, s2, s3]) & 0x7fff_ffff });
+                let stream = u32::from_be_bytes([s0, s1, s2, s3]) & 0x7fff_ffff;
+                found(Frame { length: self.rest, kind, flags, stream }, bytes.len());
             }
         }
     }
@@ -159,11 +171,14 @@ pub struct PingLimited<C> {
     goaway: Vec<u8>,
     /// Nothing has been written yet.
     is_silent: bool,
+    /// Set while writes are blocked: the frames for new and closed streams that have arrived since.
+    unanswered: Option<u32>,
+    client: Option<SocketAddr>,
 }
 
 impl<C> PingLimited<C> {
     /// `between_min`: minimum time between pings while calls are open.
-    pub fn new(connection: C, between_min: Duration) -> PingLimited<C> {
+    pub fn new(connection: C, between_min: Duration, client: Option<SocketAddr>) -> PingLimited<C> {
         let policy = Policy {
             between_min,
             open: BTreeSet::new(),
@@ -176,10 +191,21 @@ impl<C> PingLimited<C> {
         let (incoming, outgoing) = (FrameScanner::default(), FrameScanner::default());
         let goaway = Vec::new();
         let protocol = Protocol::Preface(0);
-        PingLimited { connection, protocol, incoming, outgoing, policy, goaway, is_silent: true }
+        PingLimited {
+            connection,
+            protocol,
+            incoming,
+            outgoing,
+            policy,
+            goaway,
+            is_silent: true,
+            unanswered: None,
+            client,
+        }
     }
 
-    fn scan_incoming(&mut self, mut bytes: &[u8]) {
+    fn scan_incoming(&mut self, received: &mut [u8]) {
+        let mut bytes = &*received;
         while let Protocol::Preface(seen) = self.protocol
             && let Some((byte, behind)) = bytes.split_first()
         {
@@ -191,18 +217,44 @@ impl<C> PingLimited<C> {
             };
         }
         if self.protocol == Protocol::Frames {
-            let (scan, policy) = (&mut self.incoming, &mut self.policy);
-            scan.scan(bytes, |frame| policy.received(frame, Instant::now));
+            let (scan, policy, unanswered) = (&mut self.incoming, &mut self.policy, &mut self.unanswered);
+            let mut hidden = Vec::new();
+            scan.scan(bytes, |frame, after| {
+                if let Some(unanswered) = unanswered {
+                    *unanswered += u32::from(frame.stream != 0 && !policy.open.contains(&frame.stream));
+                }
+                if (frame.kind, frame.flags, frame.length) == (DATA, 0, 0) && frame.stream != 0 {
+                    // The type is the fourth byte of the header. It may have gone to h2 with the previous read.
+                    hidden.extend(received.len().checked_sub(after + HEAD_BYTES - 3));
+                }
+                policy.received(frame, Instant::now);
+            });
+            for at in hidden {
+                if let Some(kind) = received.get_mut(at) {
+                    *kind = IGNORED;
+                }
+            }
             if policy.broken && self.goaway.is_empty() {
                 self.goaway = policy.goaway();
+                closed::log(self.client, "too_many_pings");
             }
         }
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.unanswered > Some(UNANSWERED_MAX)
     }
 
     fn scan_outgoing(&mut self, bytes: &[u8]) {
         if self.protocol == Protocol::Frames {
             let (scan, policy) = (&mut self.outgoing, &mut self.policy);
-            scan.scan(bytes, |frame| policy.sent(frame));
+            scan.scan(bytes, |frame, after| {
+                if frame.kind == GOAWAY {
+                    let payload = bytes.get(bytes.len() - after..).and_then(|rest| rest.get(..frame.length));
+                    closed::log_goaway(self.client, payload.unwrap_or_default());
+                }
+                policy.sent(frame);
+            });
         }
     }
 
@@ -237,9 +289,13 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<C> {
             // The HTTP/2 library sees a closed connection.
             return this.poll_goaway(context);
         }
+        if this.is_throttled() {
+            // The next successful write wakes this task.
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
-        this.scan_incoming(buffer.filled().get(before..).unwrap_or_default());
+        this.scan_incoming(buffer.filled_mut().get_mut(before..).unwrap_or_default());
         if this.is_ending() {
             buffer.set_filled(before);
             return this.poll_goaway(context);
@@ -267,7 +323,15 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for PingLimited<C> {
             ready!(this.poll_goaway(context))?;
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        let written = ready!(Pin::new(&mut this.connection).poll_write_vectored(context, slices))?;
+        let Poll::Ready(written) = Pin::new(&mut this.connection).poll_write_vectored(context, slices)?
+        else {
+            this.unanswered.get_or_insert(0);
+            return Poll::Pending;
+        };
+        if this.is_throttled() {
+            context.waker().wake_by_ref();
+        }
+        this.unanswered = None;
         this.is_silent = false;
         let mut left = written;
         for slice in slices {

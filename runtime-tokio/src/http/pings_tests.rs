@@ -27,7 +27,7 @@ struct Connection {
 impl Connection {
     async fn new(between_min: Duration) -> Connection {
         let (client, server) = duplex(4096);
-        let mut connection = Connection { client, server: PingLimited::new(server, between_min) };
+        let mut connection = Connection { client, server: PingLimited::new(server, between_min, None) };
         assert!(connection.sends(PREFACE).await);
         connection
     }
@@ -125,7 +125,7 @@ async fn frame_headers_are_found_however_the_bytes_are_split() {
     for piece in 1..40 {
         let (mut scan, mut found) = (FrameScanner::default(), Vec::new());
         for part in bytes.chunks(piece) {
-            scan.scan(part, |frame| found.push((frame.kind, frame.flags, frame.stream)));
+            scan.scan(part, |frame, _| found.push((frame.kind, frame.flags, frame.stream)));
         }
         assert_eq!(found, [(HEADERS, 4, 5), (PING, 0, 0), (DATA, 1, 5), (PING, 0, 0)]);
         assert!(scan.is_between_frames());
@@ -135,7 +135,7 @@ async fn frame_headers_are_found_however_the_bytes_are_split() {
 #[tokio::test]
 async fn other_protocols_are_passed_on() {
     let (client, server) = duplex(4096);
-    let mut connection = Connection { client, server: PingLimited::new(server, HOUR) };
+    let mut connection = Connection { client, server: PingLimited::new(server, HOUR, None) };
     assert!(connection.sends(b"PRI HTTP/1.1\r\n").await);
     for _ in 0..10 {
         assert!(connection.sends(&ping()).await);

@@ -1,7 +1,9 @@
 //! Accepts clients and dispatches their requests.
 use super::{
     access::Access,
+    closed,
     cork::cork,
+    expiring::{Expiring, ExpiringStreams},
     gateway,
     metrics::Metrics,
     pages,
@@ -41,14 +43,18 @@ use std::{
 use tokio::sync::mpsc;
 use tonic::body::Body;
 
-/// Flow-control windows in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
-const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+/// Flow-control window of a stream in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
 const STREAM_WINDOW: u32 = 1024 * 1024;
+/// Flow-control window of a connection in bytes. Backpressure comes from the stream windows, as in grpc-go. h2 charges
+/// each unread small DATA frame up to 256 bytes against half of this window, and closes the connection beyond it. That
+/// is a million frames; a stream window of lease renewals has 70,000.
+const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
 /// Maximum size of a request's headers in bytes, as for HTTP/1 in Go. grpc-go takes 16 MiB, so that a few hundred
 /// connections fill the memory before any login.
 const HEADER_BYTES_MAX: u32 = 1024 * 1024;
-/// Maximum number of streams that a client reset before they were accepted. Many timeouts at once are not an attack.
-const RESET_STREAMS_MAX: usize = 1024;
+/// Maximum number of streams that a client reset before they were accepted, as after timeouts during a pause. They are
+/// accepted in the poll that reads them, and tokio's budget ends a poll long before this many have arrived.
+const RESET_STREAMS_MAX: usize = 1 << 20;
 /// Maximum time for the headers of an HTTP/1 request, which includes the idle time of a kept connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
@@ -244,7 +250,7 @@ async fn accept(
                             () = stopping.drained() => None,
                         };
                         if let Some(stream) = secured {
-                            serve_connection(stream, handler, stopping, limits).await;
+                            Expiring::new(serve_connection(stream, handler, stopping, limits)).await;
                         }
                     }
                     drop(alive);
@@ -265,7 +271,7 @@ async fn accept(
 
 async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stopping, limits: Limits) {
     let streams = Streams::default();
-    let mut builder = auto::Builder::new(streams.clone());
+    let mut builder = auto::Builder::new(ExpiringStreams(streams.clone()));
     match handler.kind() {
         None | Some(Kind::Clients(Clients { traffic: Traffic::All, .. })) => {}
         Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })) => builder = builder.http2_only(),
@@ -286,6 +292,9 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
         .max_concurrent_streams(limits.concurrent_streams)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+        // h2 counts these over the lifetime of a connection, and a request that crosses the end of its stream is one.
+        // `PingLimited` bounds the resets that wait for a client that does not read.
+        .max_local_error_reset_streams(None)
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout);
     let common_name = stream.common_name().map(CommonName);
@@ -296,8 +305,9 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
     let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
     let client =
         Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
+    let address = client.address;
     let (stream, cork) = cork(stream);
-    let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min));
+    let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min, address));
     let lookahead = Arc::new(Lookahead::default());
     let mut calls = ShortCalls::of(streams.clone(), {
         let (handler, lookahead) = (handler.clone(), lookahead.clone());
@@ -311,8 +321,9 @@ async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stoppi
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut cutting = stopping.clone();
     tokio::select! {
-        // The client disconnected.
-        _ = calls.run_with(cork.turn(connection.as_mut())) => return,
+        ended = calls.run_with(cork.turn(connection.as_mut())) => {
+            return ended.unwrap_or_else(|error| closed::log_error(address, &*error));
+        }
         () = stopping.drained() => connection.as_mut().graceful_shutdown(),
     }
     tokio::select! {

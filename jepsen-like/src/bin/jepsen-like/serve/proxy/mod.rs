@@ -37,7 +37,8 @@ use crate::processes::{self, Socket};
 use crate::run::links::listen;
 
 const STREAM_WINDOW: u32 = 1 << 24;
-const CONNECTION_WINDOW: u32 = 1 << 26;
+/// h2 closes a connection when the overhead of unread small frames exceeds half of this window.
+const CONNECTION_WINDOW: u32 = 1 << 30;
 const HEADER_BYTES_MAX: u32 = 1 << 20;
 /// How many times, each millisecond, the proxy looks for the rest of an incomplete preface.
 const PREFACE_TRIES: u32 = 10_000;
@@ -83,6 +84,7 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
+        .max_local_error_reset_streams(None)
         .handshake(TokioIo::new(upstream))
         .await;
     let Ok((requests, to_member)) = handshake else { return };
@@ -98,6 +100,7 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
+        .max_local_error_reset_streams(None)
         .serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
     let is_broken = tokio::select! {
         // A reset comes before anything that waits to be sent.

@@ -1,0 +1,81 @@
+//! Ends a response that is stalled by flow control at its deadline, and with it its hold on a view.
+//!
+//! hyper does not poll a body while the client does not read, so the body cannot end itself. It registers its deadline
+//! with the task that sends it instead. Dropping that task resets the HTTP/2 stream, or closes the HTTP/1 connection.
+use hyper::rt::Executor;
+use pin_project_lite::pin_project;
+use std::{
+    cell::Cell,
+    pin::Pin,
+    sync::{Arc, Weak},
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// The time after the deadline in which a body that is not stalled sends its status.
+const GRACE: Duration = Duration::from_millis(100);
+
+struct Expiry {
+    timer: Pin<Box<Sleep>>,
+    body: Weak<()>,
+}
+
+thread_local! {
+    /// Carries an expiry from a handler to the [`Expiring`] that polls it. hyper offers no other path between them.
+    static REGISTERED: Cell<Option<Box<Expiry>>> = const { Cell::new(None) };
+}
+
+/// Ends the current task shortly after `deadline`, unless the result has been dropped by then.
+pub fn expire_at(deadline: Instant) -> Arc<()> {
+    let body = Arc::new(());
+    let timer = Box::pin(sleep_until(deadline.checked_add(GRACE).unwrap_or(deadline)));
+    REGISTERED.set(Some(Box::new(Expiry { timer, body: Arc::downgrade(&body) })));
+    body
+}
+
+pin_project! {
+    /// The task of an HTTP/2 stream, or of a connection.
+    pub struct Expiring<F> {
+        #[pin]
+        task: F,
+        expiry: Option<Box<Expiry>>,
+    }
+}
+
+impl<F> Expiring<F> {
+    pub fn new(task: F) -> Expiring<F> {
+        Expiring { task, expiry: None }
+    }
+}
+
+impl<F: Future<Output = ()>> Future for Expiring<F> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let this = self.project();
+        // A task without this wrapper may have left an expiry.
+        REGISTERED.take();
+        let polled = this.task.poll(context);
+        if let Some(expiry) = REGISTERED.take() {
+            *this.expiry = Some(expiry);
+        }
+        if polled.is_ready() {
+            return polled;
+        }
+        match this.expiry.take_if(|expiry| expiry.timer.as_mut().poll(context).is_ready()) {
+            Some(expiry) if expiry.body.strong_count() > 0 => Poll::Ready(()),
+            _ => Poll::Pending,
+        }
+    }
+}
+
+/// Runs each stream as an [`Expiring`] task.
+#[derive(Clone)]
+pub struct ExpiringStreams<E>(pub E);
+
+impl<F, E: Executor<Expiring<F>>> Executor<F> for ExpiringStreams<E> {
+    fn execute(&self, stream: F) {
+        self.0.execute(Expiring::new(stream));
+    }
+}
