@@ -2,6 +2,7 @@
 //! renewals and TimeToLive are forwarded to it.
 use super::answer;
 use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, leadership::Leadership};
+use bytes::Bytes;
 use detcd_core::{ClientError, Input, Reply, Span, quota};
 use detcd_proto::{
     etcdserverpb::{
@@ -11,6 +12,7 @@ use detcd_proto::{
     },
     leasepb::LeaseInternalRequest,
 };
+use std::{convert::Infallible, iter::once};
 
 /// Pause between two attempts to reach the leader.
 pub(super) const RETRY_PAUSE: Span = Span::millis(50);
@@ -55,7 +57,7 @@ impl<R: Runtime> Node<R> {
             // Check permissions before the leader answers, so that an error does not reveal whether the lease exists.
             let (who, update) = self.principal().await?;
             if let Some(lease) = update.view.leases.get(request.id) {
-                update.view.auth.permit_lease_keys(&who, lease.keys())?;
+                update.view.auth.permit_lease_read(&who, lease)?;
             }
         }
         let call = LeaseInternalRequest { lease_time_to_live_request: Some(request) };
@@ -67,9 +69,17 @@ impl<R: Runtime> Node<R> {
         let response = response.unwrap_or(unknown);
         // The leader may have attached keys that this member does not know yet.
         let (who, update) = self.principal().await?;
-        update.view.auth.permit_lease_keys(&who, response.keys.iter())?;
-        let header = self.header(&update);
-        Ok(LeaseTimeToLiveResponse { header, ..response })
+        let response = LeaseTimeToLiveResponse { header: self.header(&update), ..response };
+        if update.view.auth.permit_admin(&who).is_ok() {
+            return Ok(response);
+        }
+        let (node, keys) = (self.clone(), response.keys.len());
+        let permit = async move {
+            let permit = |key| update.view.auth.permit_lease_keys(&who, once(key));
+            node.visit(response.keys.iter(), permit).await?;
+            Ok(response)
+        };
+        self.run_sized(keys, permit).await
     }
 
     /// The leader lists the leases by expiry, other members by id.
@@ -82,18 +92,66 @@ impl<R: Runtime> Node<R> {
             _ => Err(ClientError::NotPrimary),
         };
         let (who, update) = self.principal().await?;
-        let (auth, leases) = (&update.view.auth, &update.view.leases);
-        auth.permit_known(&who)?;
-        auth.permit_lease_keys(&who, leases.iter().flat_map(|(_, lease)| lease.keys()))?;
-        let ids = match counted {
-            Ok(Reply::Leases(ends)) => ends.by_expiry(),
-            Err(ClientError::NotPrimary) => leases.iter().map(|(id, _)| *id).collect(),
-            Err(error) => return Err(error),
-            Ok(other) => unreachable!("a list of leases was answered with {other:?}"),
+        update.view.auth.permit_known(&who)?;
+        let (node, records) = (self.clone(), update.view.leases.len());
+        let list = async move {
+            let (auth, all) = (&update.view.auth, &update.view.leases);
+            if auth.permit_admin(&who).is_err() {
+                node.visit(all.iter(), |(_, lease)| auth.permit_lease_read(&who, lease)).await?;
+            }
+            let leases = match counted {
+                Ok(Reply::Leases(ends)) => {
+                    ends.by_expiry().into_iter().map(|id| LeaseStatus { id }).collect()
+                }
+                Err(ClientError::NotPrimary) => {
+                    node.collect(all.iter(), |(id, _)| LeaseStatus { id: *id }).await
+                }
+                Err(error) => return Err(error),
+                Ok(other) => unreachable!("a list of leases was answered with {other:?}"),
+            };
+            Ok(LeaseLeasesResponse { header: node.header(&update), leases })
         };
-        let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
-        let header = self.header(&update);
-        Ok(LeaseLeasesResponse { header, leases })
+        self.run_sized(records, list).await
+    }
+
+    /// Runs a job that visits this many records: on the worker pool if they are too many for a serving thread.
+    async fn run_sized<T: Send + 'static>(
+        &self,
+        records: usize,
+        job: impl Future<Output = Result<T, ClientError>> + Send + 'static,
+    ) -> Result<T, ClientError> {
+        if records <= self.config().limits.read_inline_records {
+            job.await
+        } else {
+            self.offload(job).await?
+        }
+    }
+
+    /// Visits items until the first error, and yields between slices.
+    async fn visit<T, E>(
+        &self,
+        items: impl Iterator<Item = T>,
+        mut visit: impl FnMut(T) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let slice = self.config().limits.read_inline_records;
+        for (at, item) in items.enumerate() {
+            visit(item)?;
+            if (at + 1) % slice == 0 {
+                self.0.rt.yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Converts items, and yields between slices.
+    async fn collect<T, U>(&self, items: impl Iterator<Item = T>, convert: impl Fn(T) -> U) -> Vec<U> {
+        let mut all = Vec::with_capacity(items.size_hint().0);
+        let push = |item| {
+            all.push(convert(item));
+            Ok::<(), Infallible>(())
+        };
+        let Ok(()) = self.visit(items, push).await;
+        all
     }
 
     /// The leader's part of TimeToLive. `None` for an unknown lease.
@@ -109,9 +167,10 @@ impl<R: Runtime> Node<R> {
             return Ok(None);
         }
         if with_keys {
-            let update = self.latest();
-            let Some(lease) = update.view.leases.get(lease) else { return Ok(None) };
-            response.keys = lease.keys().cloned().collect();
+            let Some(lease) = self.latest().view.leases.get(lease).cloned() else { return Ok(None) };
+            let (node, keys) = (self.clone(), lease.keys().len());
+            let copy = async move { Ok(node.collect(lease.keys(), Bytes::clone).await) };
+            response.keys = self.run_sized(keys, copy).await?;
         }
         Ok(Some(response))
     }

@@ -141,3 +141,43 @@ async fn other_protocols_are_passed_on() {
         assert!(connection.sends(&ping()).await);
     }
 }
+
+#[tokio::test]
+async fn a_client_that_causes_resets_and_does_not_read_is_not_read() {
+    use futures_util::FutureExt as _;
+    let mut connection = Connection::new(HOUR).await;
+    assert!(connection.sends(&frame(HEADERS, 0, 1, b"h")).await);
+    let response = frame(DATA, 0, 1, &[0; 247]);
+    while connection.server.write(&response).now_or_never().is_some() {}
+    // Frames for an open stream are bounded by flow control, and frames for a closed stream are not.
+    for stream in [1, 3] {
+        for _ in 0..UNANSWERED_MAX / 256 {
+            assert!(connection.sends(&frame(DATA, 0, stream, b"d").repeat(256)).await);
+        }
+    }
+    let data = frame(DATA, 0, 3, b"d");
+    assert!(connection.sends(&data).await);
+    connection.client.write_all(&data).await.unwrap();
+    tokio::task::yield_now().await;
+    assert!(connection.server.read_u8().now_or_never().is_none());
+    connection.client.read_exact(&mut [0; 256]).await.unwrap();
+    connection.server.write_all(&response).await.unwrap();
+    connection.server.read_exact(&mut vec![0; data.len()]).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_empty_data_frames_are_hidden_wherever_a_read_ends() {
+    let frames =
+        |kind| [frame(DATA, 0, 1, &[0; 9]), frame(kind, 0, 1, &[]), frame(DATA, END_STREAM, 1, &[])].concat();
+    for cut in 1..frames(DATA).len() {
+        let mut connection = Connection::new(HOUR).await;
+        connection.client.write_all(&frames(DATA)).await.unwrap();
+        let mut received = vec![0; frames(DATA).len()];
+        let (first, second) = received.split_at_mut(cut);
+        connection.server.read_exact(first).await.unwrap();
+        connection.server.read_exact(second).await.unwrap();
+        // The first read has passed on the type, before the header was complete.
+        let is_too_late = (22..27).contains(&cut);
+        assert_eq!(received, frames(if is_too_late { DATA } else { IGNORED }), "{cut}");
+    }
+}
