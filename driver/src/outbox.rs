@@ -103,15 +103,14 @@ impl Outbox {
         self.lock().queue.len()
     }
 
-    /// Queues events. Returns them if the outbox is full.
-    pub fn events(&self, reply: SharedReply) -> Result<(), SharedReply> {
+    /// Queues events, and returns the reader for the caller to wake. Returns the events if the outbox is full.
+    pub fn events(&self, reply: SharedReply) -> Result<Option<Waker>, SharedReply> {
         let mut inner = self.lock();
         if inner.is_full() {
             return Err(reply);
         }
         inner.push(Reply::Events(reply));
-        wake(inner);
-        Ok(())
+        Ok(inner.reader.take())
     }
 
     /// Queues the reply to a request.

@@ -16,13 +16,13 @@ use detcd_core::{
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     iter, mem,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
 };
 
 pub(crate) enum HubMessage {
@@ -172,6 +172,9 @@ fn error(why: Refused) -> ClientError {
 
 struct Outboxes<R> {
     open: BTreeMap<StreamId, Outbox>,
+    /// Streams with new events. They are woken when the hub has finished its batch of inputs, so that each sends all events
+    /// of the batch in one write. One write per event and stream would make a hub with many streams fall behind.
+    readers: VecDeque<Waker>,
     rt: R,
     limits: Limits,
 }
@@ -182,7 +185,10 @@ impl<R: Runtime> Sink for Outboxes<R> {
     }
 
     fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        self.open.get(&stream).map_or(Ok(()), |outbox| outbox.events(reply))
+        if let Some(outbox) = self.open.get(&stream) {
+            self.readers.extend(outbox.events(reply)?);
+        }
+        Ok(())
     }
 
     fn control(&mut self, stream: StreamId, response: WatchResponse) {
@@ -245,7 +251,7 @@ impl<R: Runtime> HubTurns<R> {
     fn new(rt: R, hub: Hub, limits: Limits, meters: Arc<Meters>, retires: bool) -> HubTurns<R> {
         let repeats = rt.repeats_turns();
         HubTurns {
-            outboxes: Outboxes { open: BTreeMap::new(), rt: rt.clone(), limits },
+            outboxes: Outboxes { open: BTreeMap::new(), readers: VecDeque::new(), rt: rt.clone(), limits },
             rt,
             hub,
             inbox: Mailbox::bounded(limits.watch_inbox),
@@ -266,6 +272,9 @@ impl<R: Runtime> HubTurns<R> {
     /// Not inlined: most polls find no turn due, and should be short.
     #[inline(never)]
     fn take_turn(&mut self, now: Moment) {
+        if !self.hub.is_busy() && !self.outboxes.readers.is_empty() {
+            return self.wake_readers();
+        }
         for message in &mut self.batch {
             if let HubMessage::Hub(HubInput::StateUpdate(_)) = message {
                 self.backlog.note_taken();
@@ -305,6 +314,7 @@ impl<R: Runtime> HubTurns<R> {
         if self.hub.is_busy() {
             return;
         }
+        self.wake_readers();
         for stream in self.closed.drain(..) {
             self.outboxes.open.remove(&stream);
         }
@@ -312,6 +322,16 @@ impl<R: Runtime> HubTurns<R> {
             let sizes = self.hub.sizes().chain([("outboxes", self.outboxes.open.len())]);
             sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
         });
+    }
+
+    fn wake_readers(&mut self) {
+        let Outboxes { readers, limits, .. } = &mut self.outboxes;
+        iter::from_fn(|| readers.pop_front()).take(limits.watch_fan_out_changes).for_each(Waker::wake);
+    }
+
+    /// Whether the last batch of messages needs another turn.
+    fn is_busy(&self) -> bool {
+        self.hub.is_busy() || !self.outboxes.readers.is_empty()
     }
 
     fn count(&mut self) {
@@ -333,7 +353,7 @@ impl<R: Runtime> HubTurns<R> {
 
     /// Like [`crate::turn::Turns::poll`], for this hub.
     pub fn poll(&mut self, mut now: Moment, cx: &mut Context<'_>) -> Poll<Option<Moment>> {
-        if self.hub.is_busy() {
+        if self.is_busy() {
             self.take_turn(self.rt.now());
             return Poll::Pending;
         }
@@ -358,11 +378,11 @@ impl<R: Runtime> HubTurns<R> {
 
 pub async fn run<R: Runtime>(mut hub: HubTurns<R>) {
     let inbox = hub.inbox.clone();
-    while hub.hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
+    while hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
         let now = hub.rt.now();
         hub.take_turn(now);
         // With more work due, the next turn would follow in the same poll.
-        if hub.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
+        if hub.is_busy() || hub.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
             hub.rt.yield_now().await;
         }
     }

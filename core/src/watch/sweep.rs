@@ -53,6 +53,8 @@ impl Hub {
                 if let Sweep::Progress { .. } = sweep {
                     // Counted from the end, so that sweeps cannot follow each other without a pause.
                     self.progress_at = now + self.config.progress_interval;
+                    // Otherwise an idle hub would keep its last slices until the next compaction.
+                    self.catch_up.forget_slices();
                 }
                 return true;
             }
