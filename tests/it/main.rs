@@ -44,3 +44,4 @@ mod tls;
 mod tools;
 mod v2;
 mod wal_dir;
+mod watches_at_scale;

@@ -143,11 +143,15 @@ impl<'a> Admitted<'a> {
         self.api
     }
 
-    /// The requests of an uncompressed stream, for a handler that encodes its responses itself.
+    /// The requests of a plain or gzip stream, for a handler that encodes its responses itself.
     pub fn into_messages<Q: Message + Default + 'static>(self) -> Request<Streaming<Q>> {
         let BoundedRequest { request, bytes_max } = self.bounded();
         let decoder = Codec::<(), Q>::default().decoder();
-        Request::from_http(request.map(|body| Streaming::new_request(decoder, body, None, Some(bytes_max))))
+        let is_gzip = request.headers().get(super::encoded::ENCODING).is_some_and(|name| name == "gzip");
+        let encoding = is_gzip.then_some(tonic::codec::CompressionEncoding::Gzip);
+        Request::from_http(
+            request.map(|body| Streaming::new_request(decoder, body, encoding, Some(bytes_max))),
+        )
     }
 
     fn bounded(self) -> BoundedRequest {

@@ -8,11 +8,11 @@ use super::{
     status,
 };
 use crate::Tokio;
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use detcd_driver::{WatchReplies, WatchRequests};
 use detcd_proto::{
     Message as _,
-    etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion},
+    etcdserverpb::{WatchRequest, watch_request::RequestUnion},
 };
 use http::HeaderMap;
 use hyper::body::Frame;
@@ -21,7 +21,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 use tokio::{sync::oneshot, task::AbortHandle};
-use tonic::{Request, Status, Streaming, body::Body, codegen::tokio_stream::Stream};
+use tonic::{Request, Status, Streaming, body::Body, codegen::tokio_stream::empty};
 
 /// A chunk of the response ends after the messages with which it reaches this length.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -32,10 +32,13 @@ const SHARED_BYTES: usize = 16 * 1024;
 /// The initial capacity for the first chunk, in bytes.
 const USUAL_BYTES: usize = 128;
 
-/// Serves a watch stream. Unless the client compresses, its events are sent as the core has encoded them.
+/// Serves a watch stream. Its events are sent as the core has encoded them.
 pub async fn watch(call: Admitted<'_>) -> Result<Answer, Status> {
-    if !encoded::is_plain(&call.head.headers) {
-        return call.streaming(|api, request| async move { open(api, request) }).await;
+    if call.head.headers.get(encoded::ENCODING).is_some_and(|name| name != "gzip" && name != "identity") {
+        // tonic rejects an unknown encoding before it calls the handler.
+        return call
+            .streaming(|_, _: Request<Streaming<()>>| async { Ok(empty::<Result<(), Status>>()) })
+            .await;
     }
     let replies = open(call.api, call.into_messages())?;
     let (room, shared) = (USUAL_BYTES, Bytes::new());
@@ -111,22 +114,6 @@ impl Replies {
         let reply = ready!(self.replies.poll_ready(context));
         self.ended = reply.is_err();
         Poll::Ready(Some(reply.map_err(status)))
-    }
-}
-
-/// The responses as messages, for tonic to compress.
-impl Stream for Replies {
-    type Item = Result<WatchResponse, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let ready = ready!(self.poll_ready(context));
-        Poll::Ready(ready.map(|ready| {
-            ready?;
-            let mut begin = Vec::new();
-            let events = self.replies.encode(&mut begin, 0);
-            let message = Bytes::from(begin).chain(events);
-            WatchResponse::decode(message).map_err(|error| Status::internal(error.to_string()))
-        }))
     }
 }
 
