@@ -136,7 +136,7 @@ impl Stall {
             }
             Ok::<_, String>(watches)
         };
-        // etcd encodes a response for each stream: with previous values, those that nobody reads would take gigabytes.
+        // etcd encodes a response for each stream: with previous values, the unread responses would take gigabytes.
         let (mut reading, _unread) = (watch(3, true)?, watch(97, false)?);
         self.client(messages::DELETE)?.call(&messages::delete_all())?;
         while reading.events < 3 * u64::from(self.batches() * BATCH_KEYS) {

@@ -100,7 +100,7 @@ impl Hub {
                 self.catch_up.scan = Some((id, scan));
                 return Some(id);
             }
-            // A heavy draft that nobody waits for is freed outside the hub.
+            // Deferring the unwanted draft frees its records outside the hub.
             draft::of_past(scan.found.changes, &self.config, budget, sink);
         }
         let stream = next_round_robin(&self.lagging, self.catch_up.last_served)?;
