@@ -25,6 +25,17 @@ pub fn bytes(n: usize) {
     count(Work { records: 0, bytes: n as u64 });
 }
 
+/// Runs code whose work does not count: checkers, and whatever only tests or recordings run.
+#[inline(always)]
+pub fn exempt<T>(run: impl FnOnce() -> T) -> T {
+    #[cfg(feature = "meter")]
+    let count = replace(Work::default());
+    let result = run();
+    #[cfg(feature = "meter")]
+    replace(count);
+    result
+}
+
 #[cfg(not(feature = "meter"))]
 #[inline(always)]
 fn count(_work: Work) {}

@@ -21,6 +21,8 @@ pub enum Milestone<'a> {
     /// The turn that took a membership change has answered with this error, or has not refused it.
     ChangeChecked(Ticket, Option<&'a ClientError>),
     ReadServed(Ticket),
+    /// A renewal is served. Unlike a read, it may pass committed entries that are still being applied.
+    RenewalServed(Ticket),
     /// A MsgReadIndexResp is about to be sent.
     ReadIndexTold(&'a Message),
     /// The member has started, or has applied a membership change or a snapshot.
@@ -55,10 +57,10 @@ pub fn before_turn(rt: &impl Runtime, replica: &Replica, inputs: &[Input], now: 
 pub fn after_turn(rt: &impl Runtime, replica: &Replica, effects: &Effects, changes: &[Ticket]) {
     for effect in effects.iter() {
         let milestone = match effect {
-            Effect::Reply {
-                ticket,
-                outcome: Ok(Reply::ReadPoint | Reply::KeepAlive(_) | Reply::TimeToLive(_)),
-            } => Milestone::ReadServed(*ticket),
+            Effect::Reply { ticket, outcome: Ok(Reply::ReadPoint | Reply::TimeToLive(_)) } => {
+                Milestone::ReadServed(*ticket)
+            }
+            Effect::Reply { ticket, outcome: Ok(Reply::KeepAlive(_)) } => Milestone::RenewalServed(*ticket),
             Effect::Send { message, .. } if message.r#type == MessageType::MsgReadIndexResp as i32 => {
                 Milestone::ReadIndexTold(message)
             }

@@ -9,7 +9,9 @@ use crate::{
     size_probe::SizeProbe,
     telemetry::{self, LastTurn},
 };
-use detcd_core::{Effects, Input, Line, Moment, Pacer, Replica, Ticket, saved::sizes_of, state::Tally};
+use detcd_core::{
+    Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter, saved::sizes_of, state::Tally,
+};
 use std::{
     iter, mem,
     sync::Arc,
@@ -77,7 +79,7 @@ impl<R: Runtime> Turns<R> {
         self.executor.pending.taken(self.batch.iter().filter_map(timed), begun);
         if let Some(recorder) = &mut self.recorder {
             let rt = &self.executor.rt;
-            if !recorder.begin_turn(begun, &self.batch, &self.replica, || rt.wall_nanos()) {
+            if !meter::exempt(|| recorder.begin_turn(begun, &self.batch, &self.replica, || rt.wall_nanos())) {
                 self.recorder = None;
                 self.executor.meters.recording.set(0);
                 self.executor.meters.recordings_failed.add(1);
@@ -87,16 +89,16 @@ impl<R: Runtime> Turns<R> {
         let before = self.effects.len();
         let wake = self.replica.turn(begun, self.batch.drain(..), &mut self.effects);
         if let Some(recorder) = &mut self.recorder {
-            recorder.end_turn(&self.effects, before, wake, &self.replica);
+            meter::exempt(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
         }
         self.wake = wake.into_iter().chain(self.pacer.after_turn(begun, &self.replica)).min();
         if self.repeats {
-            self.repeat_turn(begun, wake);
+            meter::exempt(|| self.repeat_turn(begun, wake));
         }
         if let Some(feeder) = &mut self.executor.feeder {
             feeder.after_turn(&self.executor.rt, &self.replica);
         }
-        self.size_probe.answer(|| sizes_of(&self.replica));
+        self.size_probe.answer(|| meter::exempt(|| sizes_of(&self.replica)));
         let steps = self.replica.take_raft_steps();
         if !steps.is_empty() {
             self.executor.rt.raft_stepped(&steps);

@@ -311,6 +311,15 @@ pub enum WorldEvent<'a> {
         milestone: Milestone<'a>,
         replica: &'a Replica,
     },
+    /// A task has done this work in one poll. Only for members with
+    /// [`World::set_work_cost`](crate::World::set_work_cost).
+    Worked {
+        member: usize,
+        task: crate::Task,
+        work: detcd_core::meter::Work,
+        /// The task runs on a worker thread, and the task that spawned it has ended.
+        is_orphan: bool,
+    },
 }
 
 macro_rules! kinds {
@@ -339,5 +348,5 @@ kinds! {
     Booting Looked Wiped Died Halted
     Sending Delivering
     Appending Truncated Renamed Removed SyncIssued Synced SyncFailed FolderSynced
-    Answering Compacted Noted Renewed Stepped Reached
+    Answering Compacted Noted Renewed Stepped Reached Worked
 }

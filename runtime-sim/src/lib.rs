@@ -46,7 +46,7 @@ pub use panics::{note_panics, panic_text};
 pub use runtime::{Boot, Sim, wall_nanos};
 pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};
-pub use world::{MakeRecording, Observer, Setup, Violation, World, WorldHandle};
+pub use world::{MakeRecording, Observer, Setup, Task, Thread, Violation, World, WorldHandle};
 
 #[doc(hidden)]
 pub use old_names::*;

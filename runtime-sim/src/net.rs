@@ -9,7 +9,7 @@ use crate::{
     oneshot::oneshot,
     slot::Slot,
     transcript::StableHasher,
-    world::{Life, Machine, World, WorldHandle},
+    world::{Life, Machine, Thread, World, WorldHandle},
 };
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
 use detcd_driver::{Arrival, CallFailed, Inbound, Net, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut};
@@ -81,7 +81,7 @@ impl Net for SimNet {
         };
         let (sender, mut answer) = oneshot();
         let back = SimNet { handle: self.handle.clone(), life: life.clone() };
-        self.handle.spawn_in(&life, "peer-call", async move {
+        self.handle.spawn_in(&life, Thread::Serving, "peer-call", async move {
             let result = serve(call).await;
             if back.hop(to, from, deadline).await.is_ok() {
                 sender.send(result);

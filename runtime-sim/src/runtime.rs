@@ -5,7 +5,7 @@ use crate::{
     net::SimNet,
     sleep::{Deadline, Sleep},
     slot::Slot,
-    world::{Life, Serve, Stop, TransferLeadership, World, WorldHandle},
+    world::{Life, Serve, Stop, Thread, TransferLeadership, World, WorldHandle},
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment, Replica, raft::trace::Step};
@@ -68,9 +68,10 @@ impl Sim {
         &self.handle
     }
 
-    /// Whether members take turns by [`Sim::drive`], as in [`crate::perform_queued`].
+    /// Whether members take turns by [`Sim::drive`], as in [`crate::perform_queued`]. Those whose work costs time
+    /// do not: their core and their watch hubs need different threads.
     pub fn is_queued(&self) -> bool {
-        self.handle.is_queued()
+        self.handle.is_queued() && !self.handle.enter(|world| world.is_metered(self.life.member))
     }
 
     /// Sets how calls of peers are answered.
@@ -138,11 +139,19 @@ impl Runtime for Sim {
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.handle.spawn_in(&self.life, name, task);
+        self.handle.spawn_in(&self.life, Thread::Serving, name, task);
+    }
+
+    fn spawn_consensus(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.handle.spawn_in(&self.life, Thread::Consensus, name, task);
+    }
+
+    fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.handle.spawn_in(&self.life, Thread::Worker, name, task);
     }
 
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.handle.spawn_in(&self.life, name, task);
+        self.handle.spawn_in(&self.life, Thread::Dedicated, name, task);
     }
 
     fn disk(&self) -> &SimDisk {

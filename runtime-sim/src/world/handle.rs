@@ -1,5 +1,5 @@
 //! The handle through which tasks enter the world, and the tasks that keep it going.
-use super::{Deferred, Life, Machine, Pending, Setup, Slot, World, observers::Observers};
+use super::{Deferred, Life, Machine, Pending, Setup, Slot, Task, Thread, World, observers::Observers};
 use crate::{
     chance::{Concern, Rng},
     counters::Counters,
@@ -10,6 +10,7 @@ use crate::{
     timers::{Key, Timers},
     transcript::Transcript,
 };
+use detcd_core::meter::{self, Work};
 use detcd_driver::Fault;
 use std::{
     any::Any,
@@ -86,7 +87,8 @@ impl WorldHandle {
             Err(TryLockError::WouldBlock) => panic!("the world was entered from within"),
         };
         world.time.forget();
-        f(&mut world)
+        // Observers run inside the tasks of members, and read their state.
+        meter::exempt(|| f(&mut world))
     }
 
     pub fn now(&self) -> u64 {
@@ -125,23 +127,28 @@ impl WorldHandle {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> bool {
         let Some(life) = self.enter(|world| world.members[member].life.clone()) else { return false };
-        self.spawn_boxed(&life, name, Box::pin(task));
+        self.spawn_boxed(&life, Thread::Serving, name, Box::pin(task));
         true
     }
 
     pub(crate) fn spawn_in(
         &self,
         life: &Arc<Life>,
+        thread: Thread,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_boxed(life, name, Box::pin(task));
+        self.spawn_boxed(life, thread, name, Box::pin(task));
     }
 
     /// Tasks are large: each is boxed before it is passed on.
-    fn spawn_boxed(&self, life: &Arc<Life>, name: &'static str, future: Pending<()>) {
+    fn spawn_boxed(&self, life: &Arc<Life>, thread: Thread, name: &'static str, future: Pending<()>) {
+        let task = Task { number: life.tasks.fetch_add(1, Ordering::Relaxed), name, thread };
+        if life.is_metered && thread == Thread::Worker {
+            self.enter(|world| world.adopt(life, task));
+        }
         let (handle, life, member) = (self.clone(), life.clone(), life.member);
-        self.engine.spawn(Some(member), Guarded { handle, life, name, future });
+        self.engine.spawn(Some(member), Guarded { handle, life, task, future });
     }
 
     /// Fires timers and does what was deferred, for as long as the run lasts.
@@ -184,13 +191,13 @@ impl WorldHandle {
             Deferred::Resume(life) if self.enter(|world| world.is_alive(&life)) => engine.resume(life.member),
             Deferred::Stop(life, stop) => {
                 let (handle, stopping) = (self.clone(), life.clone());
-                self.spawn_in(&life, "stop", async move {
+                self.spawn_in(&life, Thread::Serving, "stop", async move {
                     stop().await;
                     handle.enter(|world| world.exited(&stopping, "member: stopped in good order"));
                 });
             }
             Deferred::TransferLeadership(life, transfer, to) => {
-                self.spawn_in(&life, "hand-over", async move { transfer(to).await });
+                self.spawn_in(&life, Thread::Serving, "hand-over", async move { transfer(to).await });
             }
             Deferred::Kill(_) | Deferred::Pause(_) | Deferred::Resume(_) => {}
             Deferred::Drop(held) => drop(held),
@@ -203,7 +210,7 @@ impl WorldHandle {
                 engine.restart(member);
                 let life = self.enter(|world| world.begin_life(member));
                 let (handle, booting) = (self.clone(), life.clone());
-                self.spawn_in(&life, "boot", async move {
+                self.spawn_in(&life, Thread::Dedicated, "boot", async move {
                     if let Err(Fault(why)) = boot(handle.clone(), booting.clone()).await {
                         handle.enter(|world| world.halt(&booting, &why));
                     }
@@ -222,6 +229,7 @@ impl WorldHandle {
                     life.alive.store(false, Ordering::Relaxed);
                 }
                 left.push(Box::new(std::mem::take(&mut machine.inbox)));
+                left.push(Box::new(std::mem::take(&mut machine.threads)));
                 left.push(Box::new(machine.serve.take()));
                 left.push(Box::new(machine.stop.take()));
                 left.push(Box::new(machine.transfer_leadership.take()));
@@ -284,7 +292,7 @@ impl Clockwork for QueuedWorld {
 struct Guarded {
     handle: WorldHandle,
     life: Arc<Life>,
-    name: &'static str,
+    task: Task,
     future: Pending<()>,
 }
 
@@ -294,16 +302,22 @@ impl Future for Guarded {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let (handle, life) = (&this.handle, &*this.life);
-        if !handle.enter(|world| world.may_poll(life)) {
+        if !handle.enter(|world| world.may_poll(life, this.task, cx.waker())) {
             return Poll::Pending;
         }
         let future = this.future.as_mut();
+        meter::replace(Work::default());
         let polled = catch_unwind(AssertUnwindSafe(|| future.poll(cx)));
         life.rest();
         match polled {
+            Ok(poll) if life.is_metered => {
+                let work = meter::replace(Work::default());
+                handle.enter(|world| world.release_thread(life, this.task, work, poll.is_ready()));
+                poll
+            }
             Ok(poll) => poll,
             Err(panic) => {
-                let what = format!("in {}: {}", this.name, panic_text(panic.as_ref()));
+                let what = format!("in {}: {}", this.task.name, panic_text(panic.as_ref()));
                 let place = take_place().map_or(String::new(), |place| format!(" at {place}"));
                 handle.enter(|world| world.panicked(life.member, life.number, &what, &place));
                 Poll::Pending

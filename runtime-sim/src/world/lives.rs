@@ -1,5 +1,5 @@
 //! Lives of members: how their processes start, pause and die, and which peers they know meanwhile.
-use super::{Deferred, Life, Serve, Slot, Stop, TransferLeadership, World};
+use super::{Deferred, Life, Serve, Slot, Stop, Task, TransferLeadership, World};
 use crate::{
     clock::RunningClock,
     event::{Event, WorldEvent},
@@ -13,6 +13,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    task::Waker,
 };
 
 /// A task that reads the clock more often than this without waiting spins.
@@ -21,7 +22,7 @@ const CLOCK_READS_MAX: u64 = 1_000_000;
 const NOT_RUNNING: u64 = u64::MAX;
 
 impl Life {
-    fn new(member: Slot, number: u64) -> Life {
+    fn new(member: Slot, number: u64, is_metered: bool) -> Life {
         Life {
             member,
             number,
@@ -31,6 +32,8 @@ impl Life {
             clock_reads: AtomicU64::new(0),
             clock_changes: AtomicU64::new(0),
             has_mail: AtomicBool::new(false),
+            is_metered,
+            tasks: AtomicU64::new(0),
         }
     }
 
@@ -205,7 +208,7 @@ impl World {
     }
 
     /// Whether a task of this life may be polled. Takes the poll from the budget.
-    pub(super) fn may_poll(&mut self, life: &Life) -> bool {
+    pub(super) fn may_poll(&mut self, life: &Life, task: Task, waker: &Waker) -> bool {
         let machine = &self.members[life.member];
         if machine.lives != life.number || machine.life.is_none() {
             return false;
@@ -218,6 +221,9 @@ impl World {
                     "more happened than any sane run needs: a storm or a loop",
                 );
             }
+            return false;
+        }
+        if life.is_metered && !self.acquire_thread(life.member, task, waker) {
             return false;
         }
         self.budget -= 1;
@@ -244,9 +250,10 @@ impl World {
         machine.former_peers.clear();
         machine.removed.clear();
         let number = machine.lives;
-        let life = Arc::new(Life::new(member, number));
+        let life = Arc::new(Life::new(member, number, machine.record_ns.is_some()));
         machine.life = Some(life.clone());
         self.defer(Deferred::Drop(Box::new(unread)));
+        self.reset_threads(member);
         self.record(&Event::Boot { member, life: number });
         self.observe(&WorldEvent::Booting { member });
         life

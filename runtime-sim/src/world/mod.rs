@@ -5,10 +5,12 @@
 mod handle;
 mod lives;
 mod observers;
+mod threads;
 
 pub use crate::slot::Slot;
 pub use handle::WorldHandle;
 pub use observers::Observer;
+pub use threads::{Task, Thread};
 
 use crate::{
     chance::Rng,
@@ -38,6 +40,7 @@ use std::{
     },
     task::{Context, Waker},
 };
+use threads::Threads;
 
 type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -81,6 +84,10 @@ pub(crate) struct Life {
     clock_changes: AtomicU64,
     /// Whether the inbox had news when the running task was polled.
     has_mail: AtomicBool,
+    /// Whether work is counted and costs time.
+    is_metered: bool,
+    /// The number of tasks that were spawned.
+    tasks: AtomicU64,
 }
 
 /// A machine and the member on it. Outlives the member's process.
@@ -99,6 +106,9 @@ pub(crate) struct Machine {
     lives: u64,
     paused: bool,
     clock: RunningClock,
+    /// The time that visiting a record costs. None: work is not metered.
+    record_ns: Option<u64>,
+    threads: Threads,
     pub(crate) disk: DiskContents,
     pub(crate) inbox: Mailbox<Arrival>,
     pub(crate) streams: Mailbox<Inbound>,
@@ -129,6 +139,8 @@ impl Machine {
             lives: 0,
             paused: false,
             clock: RunningClock::new(clock),
+            record_ns: None,
+            threads: Threads::default(),
             disk: DiskContents::default(),
             inbox: Mailbox::default(),
             streams: Mailbox::default(),

@@ -9,4 +9,5 @@ pub(crate) mod quoted;
 pub mod recovery;
 pub mod reference;
 pub mod spec;
+pub mod stalls;
 pub mod verdict;

@@ -19,6 +19,9 @@ pub struct ClientSettings {
     /// The maximum clock error of a client, in thousandths. It affects timeouts and think times.
     #[serde(default)]
     pub speed_spread_permille: u64,
+    /// A client that gives up cancels its request, as gRPC does. Otherwise the member never learns of it.
+    #[serde(default)]
+    pub cancels: bool,
 }
 
 impl ClientSettings {
@@ -48,7 +51,8 @@ impl fmt::Display for ClientSettings {
             self.think,
             self.stay_permille,
             self.speed_spread_permille
-        )
+        )?;
+        if self.cancels { f.write_str(", requests that are given up are cancelled") } else { Ok(()) }
     }
 }
 

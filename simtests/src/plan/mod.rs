@@ -8,6 +8,7 @@ pub mod clients;
 pub mod crowd;
 mod draw;
 pub mod faults;
+pub mod heavy;
 pub mod keys;
 mod limits;
 pub mod membership;
@@ -29,6 +30,7 @@ use self::{
     clients::{ClientSettings, Contest},
     crowd::Crowd,
     faults::{Fault, FaultKind, PermanentFailures, TriggeredFault},
+    heavy::Heavy,
     membership::PlannedChange,
     mix::Mix,
     origin::Origin,
@@ -108,6 +110,11 @@ pub struct Plan {
     pub crowd: Option<Crowd>,
     #[serde(default)]
     pub archive: Option<Archive>,
+    /// For each machine, the time that visiting one record costs during the storm. Empty: work is free.
+    #[serde(default)]
+    pub record_ns: Vec<u64>,
+    #[serde(default)]
+    pub heavy: Option<Heavy>,
 }
 
 impl Plan {
@@ -199,6 +206,13 @@ impl fmt::Display for Plan {
         }
         if let Some(crowd) = self.crowd {
             writeln!(f, "crowd     {crowd}")?;
+        }
+        if !self.record_ns.is_empty() {
+            let costs: Vec<String> = self.record_ns.iter().map(|ns| (ns / 1_000).to_string()).collect();
+            writeln!(f, "work      a record takes {} us", costs.join(", "))?;
+        }
+        if let Some(heavy) = self.heavy {
+            writeln!(f, "heavy     {heavy}")?;
         }
         if let Some(archive) = &self.archive {
             writeln!(f, "archive   {archive}")?;

@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 28] = [
+pub const SETTINGS: [Setting; 31] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -88,6 +88,9 @@ pub const SETTINGS: [Setting; 28] = [
     setting("small values that leave the heap", |plan| plan.settings.memory = Memory::default()),
     setting("a memory limit", |plan| plan.settings.memory.budget = None),
     setting("learners that serve reads", |plan| plan.settings.learner_reads = false),
+    setting("work that costs time", |plan| plan.record_ns.fill(0)),
+    setting("heavy clients", |plan| plan.heavy = None),
+    setting("clients that cancel requests", |plan| plan.client_settings.cancels = false),
 ];
 
 /// Everything that can be left out of a plan.

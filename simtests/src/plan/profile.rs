@@ -30,10 +30,12 @@ pub enum Profile {
     Archive,
     /// Three voters, and two learners that serve reads, with the faults and areas of `All`.
     Learners,
+    /// The plans of `All` that have heavy clients.
+    Heavy,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
         Profile::All,
         Profile::Swarm,
         Profile::Quick,
@@ -47,12 +49,14 @@ impl Profile {
         Profile::Values,
         Profile::Archive,
         Profile::Learners,
+        Profile::Heavy,
     ];
 
     /// The versions whose plans can be drawn. Tokens name one of them.
     pub const fn versions(self) -> RangeInclusive<u32> {
         match self {
             Profile::All | Profile::Archive | Profile::Learners => 9..=10,
+            Profile::Heavy => 10..=10,
             _ => 7..=7,
         }
     }
@@ -77,6 +81,7 @@ impl Profile {
             Profile::Values => "values",
             Profile::Archive => "archive",
             Profile::Learners => "learners",
+            Profile::Heavy => "heavy",
         }
     }
 
@@ -97,6 +102,7 @@ impl Profile {
             Profile::Values => "large values, which move to checkpoints during compactions, and short logs",
             Profile::Archive => "the plans of `all`, each with an archive on a store that fails",
             Profile::Learners => "three voters, and two learners that serve reads and watches",
+            Profile::Heavy => "heavy clients, on members whose work costs time",
         }
     }
 }

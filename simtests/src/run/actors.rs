@@ -4,6 +4,7 @@ use crate::{
     run::harness::Harness,
     world::client::{
         crowd::CrowdClient,
+        heavy::HeavyClient,
         intruder::Intruder,
         lease_keeper::LeaseKeeper,
         lock_client::LockClient,
@@ -18,7 +19,7 @@ use crate::{
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 14] = [
+const ACTORS: [fn(&Harness); 15] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -33,11 +34,13 @@ const ACTORS: [fn(&Harness); 14] = [
     intruder,
     crowd,
     archive_sampler,
+    heavy_client,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
 pub const FIRST_LOCK_CLIENT: u32 = 500;
 const CROWD: u32 = 560;
+const HEAVY_CLIENT: u32 = 570;
 const FIRST_LEASE_KEEPER: u32 = 590;
 const STATUS_POLLER: u32 = 597;
 const OPERATOR: u32 = 598;
@@ -158,5 +161,12 @@ fn crowd(harness: &Harness) {
 fn archive_sampler(harness: &Harness) {
     if let Some(archive) = harness.archive.clone() {
         harness.cluster.handle().spawn(archive.sample(harness.cluster.clone(), harness.plan.storm_ns));
+    }
+}
+
+fn heavy_client(harness: &Harness) {
+    if let Some(heavy) = harness.plan.heavy {
+        let client = HeavyClient::new(harness.client(HEAVY_CLIENT), heavy, harness.plan.record_ns.clone());
+        harness.cluster.handle().spawn(client.work());
     }
 }

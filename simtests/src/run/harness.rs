@@ -8,6 +8,7 @@ use crate::{
     check::leaks::Folders,
     check::pace::{CLIENT_LINK, Traffic},
     check::probes::ClientProbes,
+    check::stalls::NoLostLease,
     plan::{Plan, clients::ClientSettings},
     world::client::{Client, HistoryRecorder, events::ClientObservers, watcher::WatchHistory},
     world::cluster::Cluster,
@@ -123,6 +124,7 @@ impl Harness {
             think: Latency::new(0, 0, 0, 0),
             stay_permille: 1000,
             speed_spread_permille: 0,
+            cancels: false,
         };
         Client {
             number,
@@ -149,6 +151,7 @@ impl Harness {
             Box::new(self.lock_grants.clone()),
             Box::new(self.queues.clone()),
             Box::new(NoBrokenWatch),
+            Box::new(NoLostLease { is_fault_free: self.plan.is_fault_free() }),
         ]))
     }
 

@@ -24,6 +24,7 @@ use crate::{
     check::probes::{Probes, together},
     check::recovery::{ElectionPace, ProbePace},
     check::spec::{self, RaftSpec},
+    check::stalls::{BoundedWork, NoElection},
     plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
@@ -289,6 +290,15 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     if let Some(archive) = &harness.archive {
         archive.begin(world);
+    }
+    if plan.heavy.is_some() {
+        world.add_observer(BoundedWork::new(plan, harness.cluster.nodes().clone()));
+    }
+    if let Some(no_election) = NoElection::of(plan) {
+        world.add_observer(no_election);
+    }
+    for (member, &record_ns) in plan.record_ns.iter().enumerate().take(members) {
+        world.set_work_cost(member, record_ns);
     }
     if let Some(initial_data) = initial_data {
         initial_data.write(world);

@@ -4,6 +4,8 @@
 //!   a heartbeat that was sent after the read arrived.
 //! - The read index is an entry of the leader's term, and at least its commit index when the read arrived.
 //! - Any other member serves a read only after it has applied an index that it asked for after the read arrived.
+//! - A renewal needs the confirmation, and may pass entries that are not applied yet. `lease-truth` finds one that passes
+//!   the revocation of its lease.
 //!
 //! Confirmations are counted from the messages on the wire. A context is opaque, and a response to it proves only what
 //! was true when it was first sent.
@@ -182,8 +184,11 @@ impl ConfirmedReads {
                     world.report_violation("read-index", format!("m{} tells {to} {text}", slot + 1));
                 }
             }
-            Milestone::ReadServed(ticket) => {
-                let Some(read) = member.reads.remove(&ticket) else { return };
+            Milestone::ReadServed(ticket) | Milestone::RenewalServed(ticket) => {
+                let Some(mut read) = member.reads.remove(&ticket) else { return };
+                if matches!(milestone, Milestone::RenewalServed(_)) {
+                    read.commit = 0;
+                }
                 world.count("judged: reads by their confirmations");
                 if let Err(text) = member.serve(read, replica.applied()) {
                     world.report_violation("read-index", format!("m{} serves a read {text}", slot + 1));

@@ -57,6 +57,13 @@ pub const OF_VERSION_10: &[Drawn] = &[
     ("watch_fan_out_changes", 2, 40),
     ("lease_renewals_in_flight", 8, 160),
     ("lease_renewals_forwarded", 8, 160),
+    ("lease_renewal_batches", 1, 4),
+    ("lease_renewal_calls", 4, 80),
+    ("watch_updates_waiting", 8, 160),
+    ("watch_slices_cached", 1, 20),
+    ("read_residency_checks", 1, 4),
+    ("read_cost_samples", 1, 20),
+    ("reads_after_cache_miss", 1, 20),
 ];
 
 pub fn draw_basic(plan: &mut Plan) {

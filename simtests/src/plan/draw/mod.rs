@@ -8,6 +8,7 @@ mod branch;
 mod burst;
 mod faults;
 mod flips;
+mod heavy;
 mod in_flight;
 mod intruder;
 mod kinds;
@@ -115,6 +116,8 @@ const STEPS: &[Step] = &[
     step(9, Every, |plan, _| memory::add_to_some(plan)),
     step(9, Only(&[Profile::Archive]), |plan, _| archive::add_if_missing(plan)),
     step(10, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_10)),
+    step(10, Every, |plan, _| heavy::add_cost_to_some(plan)),
+    step(10, Every, heavy::add_to_some),
 ];
 
 /// The plan of a seed in this version of a profile.

@@ -16,7 +16,9 @@ const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
     match profile {
-        Profile::All | Profile::Archive | Profile::Learners => super::areas::adapt(plan, profile),
+        Profile::All | Profile::Archive | Profile::Learners | Profile::Heavy => {
+            super::areas::adapt(plan, profile)
+        }
         Profile::Swarm | Profile::Quick => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),

@@ -59,6 +59,8 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         checks_leaks: false,
         crowd: None,
         archive: None,
+        record_ns: Vec::new(),
+        heavy: None,
     }
 }
 
@@ -129,6 +131,7 @@ fn client_settings(rng: &mut Rng, election_ms: u64, storm_ns: u64) -> ClientSett
         think: Latency::new(100, storm_ns / 1000 / rng.between(50, 250), 50, 50_000),
         stay_permille: *rng.pick(&[0, 300, 900]),
         speed_spread_permille: *rng.pick(&[0, 0, 100, 700]),
+        cancels: false,
     }
 }
 

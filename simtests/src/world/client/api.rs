@@ -82,13 +82,19 @@ async fn stream(node: &Node<Sim>, request: pb::RangeRequest) -> Result<pb::Range
     Ok(whole)
 }
 
-/// Renews a lease once. The outcome has the form of a grant, with the remaining time.
+/// Renews a lease once.
 pub async fn renew(node: &Node<Sim>, lease: i64) -> Outcome {
-    match node.lease_keep_alive(pb::LeaseKeepAliveRequest { id: lease }).await {
-        Ok(response) if response.ttl > 0 => {
-            let revision = response.header.map_or(0, |header| header.revision);
-            Outcome::Ok(Response::LeaseGrant { revision, id: lease, ttl: response.ttl })
-        }
+    renewal(node.lease_keep_alive(pb::LeaseKeepAliveRequest { id: lease }).await)
+}
+
+/// The outcome of a renewal. It has the form of a grant, with the remaining time.
+pub fn renewal(response: Result<pb::LeaseKeepAliveResponse, ClientError>) -> Outcome {
+    match response {
+        Ok(pb::LeaseKeepAliveResponse { header, id, ttl }) if ttl > 0 => Outcome::Ok(Response::LeaseGrant {
+            revision: header.map_or(0, |header| header.revision),
+            id,
+            ttl,
+        }),
         Ok(_) => Outcome::Failed(Refused::LeaseNotFound),
         Err(error) => Outcome::Unknown(error.to_string()),
     }

@@ -5,7 +5,7 @@ use crate::world::{
     cluster::Cluster,
     membership_log::{Acknowledged, Change},
 };
-use detcd_core::{ClientError, MemberId, Moment, StateUpdate};
+use detcd_core::{ClientError, MemberId, Moment, StateUpdate, meter};
 use detcd_jepsen_like::{
     check::lock::Granted,
     history::{Outcome, Request},
@@ -30,6 +30,8 @@ pub enum ClientEvent<'a> {
     Answering(&'a Answer<'a>),
     /// A client has the answer to a call, or has given up. `clocks` are those of the members at `sent_ns`.
     Ended { call: &'a Call, sent_ns: u64, clocks: &'a [Moment], outcome: &'a Outcome },
+    /// A member has answered that a lease is gone, although its client has renewed it four times per time to live.
+    LeaseLost { member: Slot, lease: i64 },
     /// A client is about to ask for a leadership transfer.
     TransferringLeadership,
     /// A member has told its status, in this life.
@@ -108,7 +110,9 @@ pub struct ClientObservers(pub Arc<[Box<dyn ClientObserver>]>);
 
 impl ClientObservers {
     pub fn report(&self, event: ClientEvent<'_>, cluster: &Cluster) {
-        for (rule, text) in self.0.iter().filter_map(|observer| observer.observe(event, cluster)) {
+        // Some events are reported in tasks of members, which must not pay for the checkers.
+        let observe = |at: usize| meter::exempt(|| self.0[at].observe(event, cluster));
+        for (rule, text) in (0..self.0.len()).filter_map(observe) {
             cluster.handle().enter(|world| world.report_violation(rule, text));
         }
     }

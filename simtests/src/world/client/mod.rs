@@ -1,10 +1,13 @@
 //! Clients of members. They time out, and go to another member after a failure. Every request and response is recorded.
 mod api;
 pub mod auth_call;
+mod closing;
 pub mod crowd;
 pub mod events;
+pub mod heavy;
 mod history;
 pub mod intruder;
+mod lease_holder;
 pub mod lease_keeper;
 pub mod lock_client;
 pub mod probe;
@@ -18,6 +21,7 @@ pub(crate) use texts::{Short, ShortOutcome};
 
 use self::{
     auth_call::User,
+    closing::Closer,
     events::{Answer, Call, ClientEvent, ClientObservers},
 };
 use super::{
@@ -247,12 +251,18 @@ impl Client {
         let (done, mut answer) = oneshot();
         let (member, user) = (self.member, self.user.clone());
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
-        let started = handle.spawn_on(member, "request", async move {
+        let served = async move {
             let outcome = serve(&cluster, &observers, (member, life), node, user, &call).await;
             if !answer_lost {
                 respond(&cluster, (member, life), back, done, outcome);
             }
-        });
+        };
+        let closer = Closer::new(self.client_settings.cancels);
+        let started = if self.client_settings.cancels {
+            handle.spawn_on(member, "request", closer.closed().run(Box::pin(served)))
+        } else {
+            handle.spawn_on(member, "request", served)
+        };
         if !started {
             return Outcome::Unknown("the connection broke".into());
         }

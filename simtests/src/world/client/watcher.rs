@@ -1,15 +1,12 @@
 //! A watching client. When its stream breaks, it goes on at another member from the next revision.
-mod closing;
 mod history;
 mod stream_watch;
 
 pub use history::{Stream, WatchHistory};
 
-use self::{
-    closing::Closer,
-    stream_watch::{Disposition, StreamWatch},
-};
+use self::stream_watch::{Disposition, StreamWatch};
 use super::{
+    closing::Closer,
     events::{ClientEvent, ClientObservers},
     texts,
 };

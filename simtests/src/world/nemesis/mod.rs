@@ -33,7 +33,7 @@ pub async fn inject(cluster: Cluster, faults: Vec<Fault>) {
     }
 }
 
-/// Ends the storm: heals every link, disk and clock, and starts every member but those that fail permanently. The
+/// Ends the storm: heals every link, disk, clock and CPU, and starts every member but those that fail permanently. The
 /// `deaf` member runs, but hears nothing any more.
 pub fn heal(world: &mut World, failing: &[Slot], deaf: Option<Slot>) {
     world.record(&Event::Harness { line: "everything heals" });
@@ -42,6 +42,7 @@ pub fn heal(world: &mut World, failing: &[Slot], deaf: Option<Slot>) {
     for member in 0..world.len() {
         faults::mend_disk(world, member);
         world.set_clock(member, |clock, now| clock.thaw(now, false));
+        world.waive_work_cost(member);
         world.put_out_fuse(member);
         world.resume(member);
         if failing.contains(&member) {

@@ -1,4 +1,4 @@
-//! Ends the tasks that serve a stream in a member when the client leaves it, as a closed connection does.
+//! Ends the tasks that serve a stream or a request in a member when the client leaves it, as a closed connection does.
 use crate::world::shared::Shared;
 use std::{
     future::{Future, poll_fn},
