@@ -1,6 +1,6 @@
 use super::*;
 use crate::{plan::profile::Profile, world::nemesis::Triggers};
-use detcd_core::{MemberId, SeededBugs};
+use detcd_core::MemberId;
 use detcd_proto::{
     Message as _,
     etcdserverpb::{InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest},
