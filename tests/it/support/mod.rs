@@ -206,7 +206,21 @@ impl Member {
         names
     }
 
+    /// Whether a thread that writes the log is runnable or waits for the disk.
+    fn is_writing_log(&self) -> bool {
+        let tasks =
+            self.child.iter().flat_map(|child| std::fs::read_dir(format!("/proc/{}/task", child.id())));
+        let mut states =
+            tasks.flatten().flatten().flat_map(|task| std::fs::read_to_string(task.path().join("stat")));
+        states.any(|stat| stat.contains("(log-output) R") || stat.contains("(log-output) D"))
+    }
+
+    /// Includes the lines that were queued before the call.
     pub fn log_text(&self) -> String {
+        let begin = Instant::now();
+        while self.is_writing_log() && begin.elapsed() < TIMEOUT {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
