@@ -1,7 +1,12 @@
 //! Estimates of what a request costs, from the counts in the trees. They read no value.
-use super::{range, sort::Order};
+use super::{
+    range,
+    sort::{Entry, Order},
+};
 use crate::{KeyRange, deferred::Read, store::Keyspace};
-use detcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, TxnRequest, request_op::Request};
+use detcd_proto::etcdserverpb::{
+    DeleteRangeRequest, RangeRequest, TxnRequest, range_request::SortTarget, request_op::Request,
+};
 
 /// A pair of a response as a message, beside its bytes.
 const PAIR: u64 = 160;
@@ -61,15 +66,22 @@ pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> 
     let limit = range::limit(request).unwrap_or(usize::MAX);
     let is_page = Order::of(request).is_natural() && !range::has_filters(request);
     let among = if is_page && keyspace.is_newest(request.revision) { limit } else { usize::MAX };
-    let (mut total, mut longest) = (0, 0);
+    let (mut total, mut longest, mut pairs) = (0, 0, 0);
     for (record, weight) in keyspace.sample(&range::interval(request), request.revision, among, samples) {
         if range::passes(request, record) {
             let len = record.encoded_len(request.keys_only) as u64 + PAIR;
             (total, longest) = (total + len * weight as u64, longest.max(len));
+            pairs += weight;
         }
     }
+    // A sort by value first puts all cold records into file order. A merge sort holds each entry twice.
+    let sorted = match Order::of(request) {
+        order if order.is_natural() => 0,
+        order if order.target == SortTarget::Value => pairs,
+        _ => pairs.min(limit.saturating_mul(2)),
+    };
     // Any of the pairs may be among the first of another order.
-    total.min(longest.saturating_mul(limit as u64))
+    total.min(longest.saturating_mul(limit as u64)) + (2 * sorted * size_of::<Entry<'_>>()) as u64
 }
 
 /// Like [`of_range`], for a delete.
