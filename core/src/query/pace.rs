@@ -14,7 +14,7 @@ use core::{
 /// The weight of a cold value that may come from the disk, in records. A slice then has few page faults.
 const UNCACHED_WEIGHT: usize = 16;
 
-/// What a read knows about the page cache, which holds the cold values.
+/// A read's view of the page cache, which holds the cold values.
 #[derive(Clone, Copy, Debug)]
 pub struct PageCache {
     /// Whether these bytes can be read without waiting for the disk. Costs a system call.
@@ -23,7 +23,7 @@ pub struct PageCache {
     pub is_trusted: bool,
 }
 
-/// What other threads can see of a read.
+/// The state of a read that other threads can see.
 #[derive(Debug, Default)]
 pub struct Progress {
     visited: AtomicUsize,

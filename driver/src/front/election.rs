@@ -9,7 +9,10 @@ use crate::{Node, Runtime, latch::Latch};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_proto::{
-    etcdserverpb::{PutRequest, ResponseHeader, TxnRequest, WatchCreateRequest, request_op},
+    etcdserverpb::{
+        PutRequest, ResponseHeader, TxnRequest, WatchCreateRequest, request_op,
+        watch_create_request::FilterType,
+    },
     mvccpb::KeyValue,
     v3electionpb::{
         CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -150,6 +153,8 @@ impl<R: Runtime> Observation<R> {
             key: self.prefix.clone(),
             range_end: prefix_end(&self.prefix),
             start_revision: header.revision + 1,
+            // Deletes elect no leader, and one revision can have any number of them.
+            filters: vec![FilterType::Nodelete.into()],
             ..Default::default()
         };
         Ok(Watch::Election(self.client.watch([watched]).await?))
@@ -168,7 +173,7 @@ impl<R: Runtime> Observation<R> {
 
     async fn elected(&mut self, mut replies: WatchReplies) -> Result<Watch, ClientError> {
         let Some((header, events)) = events(&mut replies).await? else { return Ok(Watch::Nothing) };
-        match events.into_iter().find(|event| !is_delete(event)).and_then(|event| event.kv) {
+        match events.into_iter().next().and_then(|event| event.kv) {
             Some(kv) => self.found(ResponseHeader { revision: kv.mod_revision, ..header }, kv).await,
             None => Ok(Watch::Election(replies)),
         }

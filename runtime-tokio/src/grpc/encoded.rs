@@ -66,8 +66,9 @@ pub fn range(node: Node<Tokio>, mut answer: EncodedRange) -> Result<Body, Status
 /// Shorter responses are sent as one chunk.
 const SMALL_BYTES: usize = 4096;
 
+struct Read(Running<Result<Piece, ClientError>>);
 /// The next chunks, and the read that follows them.
-struct Read(Running<Result<(Vec<Bytes>, Option<Read>), ClientError>>);
+type Piece = (Vec<Bytes>, Option<Read>);
 
 fn read(node: Node<Tokio>, unread: Unread) -> Read {
     Read(Box::pin(async move {

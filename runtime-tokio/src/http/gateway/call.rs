@@ -82,7 +82,7 @@ pub struct Replies {
     body: Body,
     /// The rest of the current chunk.
     data: Bytes,
-    /// What has arrived of the current message, and the number of bytes that are missing after a complete header.
+    /// The received header and parts of the current message. `missing` counts once the header is complete.
     head: Vec<u8>,
     parts: Vec<Bytes>,
     missing: usize,
