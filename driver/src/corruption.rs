@@ -129,8 +129,8 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified: &mut i64) {
         checked += 1;
         let keyspace = &update.view.keyspace;
         // For an older compaction, the keyspace no longer shows whether any key had a value.
-        let is_bare =
-            hash.hash_revision < keyspace.compact_revision() || keyspace.is_bare_at(hash.hash_revision);
+        let is_bare = hash.hash_revision < keyspace.compact_revision()
+            || may_be_bare(node, &update, hash.hash_revision).await;
         let ours = HashKvResponse {
             header: None,
             hash: hash.hash,
@@ -178,7 +178,7 @@ async fn compare<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Result<Fin
         return Ok(Finding::Equal);
     }
     let ours = node.hash_of(update, 0).await?;
-    let is_bare = update.view.keyspace.is_bare_at(ours.hash_revision);
+    let is_bare = may_be_bare(node, update, ours.hash_revision).await;
     let mut states = Vec::new();
     for peer in peers {
         let mut state = state(node, peer, &ours, is_bare).await;
@@ -198,6 +198,12 @@ async fn compare<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Result<Fin
         states.push((peer, state));
     }
     Ok(find_corrupt(node.config().me.id, &states))
+}
+
+/// Whether perhaps no key had a value at this revision. For a past one that walks the keys, so it runs on the worker pool.
+async fn may_be_bare<R: Runtime>(node: &Node<R>, update: &StateUpdate, revision: i64) -> bool {
+    let keyspace = update.view.keyspace.clone();
+    node.offload(async move { keyspace.is_bare_at(revision) }).await.unwrap_or(true)
 }
 
 /// Compares the peer's hash with ours at the same revision. `is_bare`: perhaps no key had a value there.

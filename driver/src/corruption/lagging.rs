@@ -2,7 +2,7 @@
 //!
 //! A member that has applied every committed entry has every revision that another member had before. If not, it has
 //! lost some.
-use super::measure;
+use super::{may_be_bare, measure};
 use crate::{Net, Node, PeerAnswer, PeerCall, Runtime};
 use detcd_core::{
     MemberId, StateUpdate,
@@ -27,7 +27,7 @@ pub async fn behind<R: Runtime>(
         return PeerState::Fewer(theirs.hash);
     }
     match node.hash_of(update, revision).await {
-        Ok(ours) => measure(node, &ours, &theirs, keyspace.is_bare_at(revision)),
+        Ok(ours) => measure(node, &ours, &theirs, may_be_bare(node, update, revision).await),
         // Compacted here, so there is nothing to compare with.
         Err(_) => PeerState::Silence,
     }

@@ -158,7 +158,9 @@ impl<R: Runtime> Node<R> {
         revision: i64,
     ) -> Result<HashKvResponse, ClientError> {
         let begun = self.0.rt.now();
-        let mut hashing = query::Hashing::new(&update.view, revision)?;
+        let view = update.view.clone();
+        // For a past revision, the start counts its keys.
+        let mut hashing = self.offload(async move { query::Hashing::new(&view, revision) }).await??;
         let changes = self.config().limits.hash_step;
         let mut response = in_slices(self, move || hashing.step(changes)).await?;
         self.0.meters.hash_kv.observe(self.0.rt.now() - begun);

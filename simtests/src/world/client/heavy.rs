@@ -63,6 +63,14 @@ impl HeavyClient {
         }
     }
 
+    /// Whether every member runs and names the same leader.
+    fn is_leader_settled(&self) -> bool {
+        let cluster = &self.client.cluster;
+        let leader = cluster.leader();
+        let named = cluster.updates().filter(|(_, update)| update.raft_status.leader == leader);
+        leader.is_some() && named.count() == cluster.len()
+    }
+
     /// The follower that applies entries fastest, or the leader if it is alone.
     fn follower_of(&self, leader: Slot) -> Slot {
         let followers = self.client.cluster.living().into_iter().filter(|&slot| slot != leader);
@@ -107,6 +115,10 @@ impl HeavyClient {
     /// Grants the leases, and starts the client that renews them.
     async fn hold_leases(&mut self) -> Option<()> {
         let Heavy { load, leases, ttl, .. } = self.heavy;
+        // A grant that is lost with the first leader would delay the renewals of the others.
+        while load != Load::Mixed && !self.is_leader_settled() {
+            self.pause().await?;
+        }
         let leader = self.leader().await?;
         self.client.member = leader;
         let ids: Vec<i64> = (0..leases).map(|_| self.next_lease()).collect();

@@ -29,6 +29,13 @@ struct State {
     in_flight: VecDeque<Renewal>,
 }
 
+impl State {
+    /// At most two rounds are in flight, so that the work of answering them grows with the number of leases alone.
+    fn next_round(&self) -> Vec<i64> {
+        if self.in_flight.len() <= self.leases.len() { self.leases.clone() } else { Vec::new() }
+    }
+}
+
 struct Renewal {
     lease: i64,
     sent_ns: u64,
@@ -89,8 +96,8 @@ impl LeaseHolder {
     async fn send(self, mut requests: KeepAliveRequests<Sim>) {
         let cluster = &self.client.cluster;
         while self.goes_on() {
-            let (begun_ns, leases) = (cluster.handle().now(), self.state.lock().leases.clone());
-            for lease in leases {
+            let begun_ns = cluster.handle().now();
+            for lease in self.state.with(|state| state.next_round()) {
                 self.client.report(ClientEvent::Sending(&Call::KeepAlive(lease)));
                 let renewal = Renewal { lease, sent_ns: cluster.handle().now(), clocks: cluster.clocks() };
                 self.state.lock().in_flight.push_back(renewal);
