@@ -37,6 +37,8 @@ pub struct Pacer {
     /// When the next batch of a compaction may begin, and the visits that are left before that.
     batch_due: Moment,
     batch_left: usize,
+    /// Earned visits of a relocation that did not fit into a turn.
+    relocation_owed: usize,
     /// The size of all records that were written, in bytes.
     written_bytes: u64,
     log_burst: Burst,
@@ -78,7 +80,7 @@ impl Pacer {
             } else {
                 0
             },
-            relocation_visits: backlog.relocating.map_or(0, |_| relocation_earned(config, &backlog)),
+            relocation_visits: self.relocation_visits(config, &backlog),
             checkpoint: self.is_checkpoint_due(now, config, backlog.checkpoint),
             spill: self.is_spill_due(now, config, &backlog),
         };
@@ -99,6 +101,16 @@ impl Pacer {
         }
         let visits = self.batch_left.min(config.limits.compaction_slice.saturating_sub(earned));
         self.batch_left -= visits;
+        visits
+    }
+
+    /// A large value among small records earns a long walk, which is spread over turns.
+    fn relocation_visits(&mut self, config: &Config, backlog: &Backlog<'_>) -> usize {
+        let owed = backlog
+            .relocating
+            .map_or(0, |_| self.relocation_owed.saturating_add(relocation_earned(config, backlog)));
+        let visits = owed.min(config.limits.upkeep.saturating_mul(config.limits.apply_slice_records));
+        self.relocation_owed = owed - visits;
         visits
     }
 

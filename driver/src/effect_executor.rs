@@ -75,11 +75,6 @@ impl<R: Runtime> EffectExecutor<R> {
             Effect::Tokens(change) => self.credentials.apply(change, self.rt.now()),
             Effect::Publish(update) => {
                 let raft_status = update.raft_status;
-                if raft_status.leader == Some(self.me) && raft_status.term > self.led {
-                    self.led = raft_status.term;
-                    // A full mailbox already has the wake-up.
-                    self.versions.push(()).ok();
-                }
                 if let Some(feeder) = &mut self.feeder {
                     feeder.publish(&self.rt, &update, self.turn.begun);
                 }
@@ -90,6 +85,12 @@ impl<R: Runtime> EffectExecutor<R> {
                 if replaces_much || is_large(&before) {
                     // The last reference frees every change, and every node of the trees that was replaced.
                     self.rt.spawn_worker("free-state", async move { drop(before) });
+                }
+                // After the publication: the task runs on another thread, and must see that this member leads.
+                if raft_status.leader == Some(self.me) && raft_status.term > self.led {
+                    self.led = raft_status.term;
+                    // A full mailbox already has the wake-up.
+                    self.versions.push(()).ok();
                 }
             }
             Effect::Reply { ticket, outcome } => self.pending.resolve(ticket, outcome, self.turn),

@@ -102,7 +102,7 @@ pub async fn start_with<R: Runtime>(
     if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
         rt.spawn("turns", turn::run(turns));
     } else {
-        rt.spawn_consensus("turns", turn::run(turns));
+        rt.spawn_turns(turn::run(turns));
     }
     Ok(node)
 }
@@ -260,7 +260,7 @@ async fn assemble<R: Runtime>(
     let stopping = node.0.stopping.clone();
     let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
     let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
-    rt.spawn_pinned("log-writer", log_writer::run(writer, open));
+    rt.spawn_wal_writer(log_writer::run(writer, open));
     rt.spawn("renewals", renewal_dispatch::run(node.clone()));
     rt.spawn("versions", versions::run(node.clone(), executor.versions.clone()));
     if corruption::is_wanted(node.config()) {

@@ -54,6 +54,15 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_consensus(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(name, task);
     }
+    /// Runs the task that takes the core's turns. The thread of the WAL writer may poll it too, but never makes it wait
+    /// for the disk.
+    fn spawn_turns(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_consensus("turns", task);
+    }
+    /// Runs the task that writes the WAL. Called before `spawn_turns`.
+    fn spawn_wal_writer(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_pinned("log-writer", task);
+    }
     /// Like `spawn`, on one of a fixed number of low-priority worker threads. The task may wait for page faults. It
     /// shares its thread with other jobs, so it yields between slices.
     fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

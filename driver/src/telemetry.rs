@@ -42,7 +42,7 @@ pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
     rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
 }
 
-/// What a turn has done, to explain a late heartbeat after it.
+/// The work of a turn, to explain a late heartbeat after it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LastTurn {
     pub took: Span,

@@ -11,6 +11,7 @@ pub mod codec;
 pub mod disk;
 pub mod forward_proxy;
 pub mod grpc;
+mod handoff;
 pub mod http;
 pub mod jwt;
 pub mod log;

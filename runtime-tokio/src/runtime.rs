@@ -2,6 +2,7 @@
 use crate::{
     clock::{self, Clock},
     disk::DataDir,
+    handoff::Handoff,
     log::{fatal, log_line},
     net::Net,
     passwords::Hashers,
@@ -12,7 +13,11 @@ use crate::{
 use bytes::Bytes;
 use detcd_core::{Line, Moment};
 use detcd_driver::{Archiving, Fault, Level, Runtime, Step, recorder::Recording};
-use std::{future::Future, hash::BuildHasher as _, sync::Arc};
+use std::{
+    future::Future,
+    hash::BuildHasher as _,
+    sync::{Arc, Mutex},
+};
 
 /// Clock, disk, network and threads. Cheap to clone.
 #[derive(Clone)]
@@ -24,6 +29,8 @@ struct Shared {
     net: Net,
     reactors: Arc<Reactors>,
     hashers: Hashers,
+    /// That of the member which started last.
+    handoff: Mutex<Arc<Handoff>>,
     recorder: Option<Recorder>,
     archiving: Option<Archiving>,
 }
@@ -42,7 +49,16 @@ impl Tokio {
         archiving: Option<Archiving>,
     ) -> Tokio {
         let (clock, hashers) = (Clock::start(), Hashers::default());
-        Tokio(Arc::new(Shared { clock, disk, net, reactors, hashers, recorder, archiving }))
+        Tokio(Arc::new(Shared {
+            clock,
+            disk,
+            net,
+            reactors,
+            hashers,
+            handoff: Mutex::default(),
+            recorder,
+            archiving,
+        }))
     }
 
     pub fn reactors(&self) -> &Reactors {
@@ -102,6 +118,19 @@ impl Runtime for Tokio {
 
     fn spawn_consensus(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.0.reactors.consensus().spawn(task);
+    }
+
+    fn spawn_turns(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let handoff = self.0.handoff.lock().expect("nothing panics while it holds this lock").clone();
+        handoff.spawn_turns(self.0.reactors.consensus(), Box::pin(task));
+    }
+
+    fn spawn_wal_writer(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let handoff = Arc::<Handoff>::default();
+        *self.0.handoff.lock().expect("nothing panics while it holds this lock") = handoff.clone();
+        if let Err(error) = handoff.spawn_wal_writer(self.0.reactors.consensus().clone(), Box::pin(task)) {
+            fatal(&Fault(format!("cannot start the thread log-writer: {error}")));
+        }
     }
 
     fn spawn_worker(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

@@ -42,7 +42,7 @@ pub struct Job {
     reads: Reads,
 }
 
-/// What the operations of a job work on during one slice.
+/// The state that the operations of a job change during one slice.
 pub(super) struct Slice<'a> {
     pub write: Write<'a>,
     pub leases: &'a mut lease::Table,

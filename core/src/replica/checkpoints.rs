@@ -55,7 +55,7 @@ enum Phase {
     },
 }
 
-/// What has accumulated since the newest checkpoint.
+/// The growth of the log since the newest checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointBacklog {
     /// The size of that checkpoint, in bytes.

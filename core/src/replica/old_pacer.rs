@@ -96,7 +96,7 @@ impl Replica {
         if self.has_jumped {
             old.hot_growth = Growth::default();
         }
-        // What a checkpoint has taken from the hot records does not hide their growth.
+        // Bytes that a checkpoint has taken from the hot records do not hide their growth.
         if let Some((_, sample)) = &mut old.hot_growth.0 {
             *sample = sample.saturating_sub(old.hot.saturating_sub(self.memory.hot - written.bytes));
         }

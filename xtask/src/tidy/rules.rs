@@ -109,7 +109,12 @@ fn attributes(tree: &Tree, report: Report) {
 
 fn core_words(tree: &Tree, report: Report) {
     for source in files(tree, "core/src/") {
-        let is_allowed = |word: &str| word == "std" && source.path == METER;
+        let is_allowed = |word: &str| match word {
+            "std" => source.path == METER,
+            // Reads use it as a generator, without a runtime or a waker. No state of the replica is a future.
+            "async" | "await" => source.path.starts_with("core/src/query/"),
+            _ => false,
+        };
         let forbidden: Vec<_> = CORE_WORDS.iter().copied().filter(|(word, _)| !is_allowed(word)).collect();
         words(source, &source.shipped, &forbidden, report);
         for (number, line) in source.shipped.lines().enumerate() {
