@@ -15,7 +15,7 @@ use crate::{
     watch_hubs::WatchHubs,
 };
 use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, StateUpdate, store::Keyspace};
-use std::sync::Arc;
+use std::{sync::Arc, task::Waker};
 
 pub struct EffectExecutor<R: Runtime> {
     pub rt: R,
@@ -46,6 +46,8 @@ pub struct EffectExecutor<R: Runtime> {
     pub feeder: Option<Feeder>,
     /// The turn whose effects are executed.
     pub turn: Turn,
+    /// The hubs and requests for which that turn has something. They are woken together, after its last effect.
+    pub wakers: Vec<Waker>,
 }
 
 impl<R: Runtime> EffectExecutor<R> {
@@ -81,7 +83,9 @@ impl<R: Runtime> EffectExecutor<R> {
                 let is_large =
                     |update: &StateUpdate| update.is_jump || update.changes.len() > self.freed_inline;
                 let replaces_much = is_large(&update);
-                let before = self.latest_state.publish(update, |update| self.watch_hubs.publish(update));
+                let before = self
+                    .latest_state
+                    .publish(update, |update| self.watch_hubs.publish(update, &mut self.wakers));
                 if replaces_much || is_large(&before) {
                     // The last reference frees every change, and every node of the trees that was replaced.
                     self.rt.spawn_worker("free-state", async move { drop(before) });
@@ -93,7 +97,9 @@ impl<R: Runtime> EffectExecutor<R> {
                     self.versions.push(()).ok();
                 }
             }
-            Effect::Reply { ticket, outcome } => self.pending.resolve(ticket, outcome, self.turn),
+            Effect::Reply { ticket, outcome } => {
+                self.wakers.extend(self.pending.resolve(ticket, outcome, self.turn))
+            }
             Effect::Peers { peers, removed } => self.rt.net().set_peers(&peers, &removed),
             Effect::Expelled => self.expelled.open(),
             Effect::Released => self.released.open(),

@@ -11,7 +11,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicPtr, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Wake, Waker},
 };
 
 pub struct Mailbox<T>(Arc<Shared<T>>);
@@ -30,6 +30,10 @@ struct Inner<T> {
     closed: bool,
     /// Batches taken since the reader last waited.
     unbroken: u32,
+    /// A doorbell of [`Mailbox::push_quietly`] has not rung yet.
+    has_doorbell: bool,
+    /// See [`Mailbox::set_patience`].
+    patience: usize,
 }
 
 /// After this many batches without a wait, the reader yields to other tasks on its thread.
@@ -41,6 +45,53 @@ pub enum Refused {
     Closed,
 }
 
+impl<T> Inner<T> {
+    fn push(&mut self, item: T, limit: usize) -> Result<(), Refused> {
+        if self.closed {
+            return Err(Refused::Closed);
+        }
+        if self.queue.len() >= limit {
+            return Err(Refused::Full);
+        }
+        self.queue.push_back(item);
+        Ok(())
+    }
+}
+
+impl<T> Shared<T> {
+    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+        self.inner.lock().expect("nothing panics while it holds this lock")
+    }
+
+    /// The waker of the reader, if it waits.
+    fn take_reader(&self, inner: &mut Inner<T>) -> Option<Waker> {
+        let reader = inner.reader.take();
+        if reader.is_some() {
+            self.waiting.store(ptr::null_mut(), Ordering::Release);
+        }
+        reader
+    }
+
+    fn wake_reader(&self, mut inner: MutexGuard<'_, Inner<T>>) {
+        let reader = self.take_reader(&mut inner);
+        drop(inner);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+}
+
+/// The doorbell.
+impl<T> Wake for Shared<T> {
+    fn wake(self: Arc<Self>) {
+        let mut inner = self.lock();
+        inner.has_doorbell = false;
+        if !inner.queue.is_empty() {
+            self.wake_reader(inner);
+        }
+    }
+}
+
 impl<T> Clone for Mailbox<T> {
     fn clone(&self) -> Self {
         Mailbox(self.0.clone())
@@ -49,21 +100,41 @@ impl<T> Clone for Mailbox<T> {
 
 impl<T: Send> Mailbox<T> {
     pub fn bounded(limit: usize) -> Mailbox<T> {
-        let inner = Inner { queue: VecDeque::new(), limit, reader: None, closed: false, unbroken: 0 };
+        let inner = Inner {
+            queue: VecDeque::new(),
+            limit,
+            reader: None,
+            closed: false,
+            unbroken: 0,
+            has_doorbell: false,
+            patience: 0,
+        };
         Mailbox(Arc::new(Shared { inner: Mutex::new(inner), waiting: AtomicPtr::default() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        self.0.inner.lock().expect("nothing panics while it holds this lock")
+        self.0.lock()
     }
 
-    /// The waker of the reader, if it waits.
-    fn take_reader(&self, inner: &mut Inner<T>) -> Option<Waker> {
-        let reader = inner.reader.take();
-        if reader.is_some() {
-            self.0.waiting.store(ptr::null_mut(), Ordering::Release);
-        }
-        reader
+    /// Adds an item without waking the reader, so that more can join it. Returns a doorbell, which the caller must wake
+    /// soon, unless another is on its way. Until then, any other push wakes the reader as usual.
+    pub fn push_quietly(&self, item: T, is_patient: bool) -> Result<Option<Waker>, Refused>
+    where
+        T: 'static,
+    {
+        let mut inner = self.lock();
+        let limit = inner.limit;
+        inner.push(item, limit)?;
+        self.0.waiting.store(ptr::null_mut(), Ordering::Release);
+        let may_wait = is_patient && inner.queue.len() <= inner.patience;
+        let rings = inner.reader.is_some() && !may_wait && !std::mem::replace(&mut inner.has_doorbell, true);
+        Ok(rings.then(|| Waker::from(self.0.clone())))
+    }
+
+    /// Patient items need no doorbell while at most this many items wait. The reader promises that something else wakes it.
+    pub fn set_patience(&self, items: usize) {
+        let mut inner = self.lock();
+        inner.patience = items.min(inner.limit / 2);
     }
 
     pub fn push(&self, item: T) -> Result<(), Refused> {
@@ -85,19 +156,16 @@ impl<T: Send> Mailbox<T> {
         self.insert(self.lock(), item, usize::MAX).ok();
     }
 
+    /// Like `push_completion`, but leaves it to the caller to wake the reader.
+    pub fn push_unwoken(&self, item: T) -> Option<Waker> {
+        let mut inner = self.lock();
+        inner.push(item, usize::MAX).ok()?;
+        self.0.take_reader(&mut inner)
+    }
+
     fn insert(&self, mut inner: MutexGuard<'_, Inner<T>>, item: T, limit: usize) -> Result<(), Refused> {
-        if inner.closed {
-            return Err(Refused::Closed);
-        }
-        if inner.queue.len() >= limit {
-            return Err(Refused::Full);
-        }
-        inner.queue.push_back(item);
-        let reader = self.take_reader(&mut inner);
-        drop(inner);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
+        inner.push(item, limit)?;
+        self.0.wake_reader(inner);
         Ok(())
     }
 
@@ -109,11 +177,7 @@ impl<T: Send> Mailbox<T> {
     pub fn close(&self) {
         let mut inner = self.lock();
         inner.closed = true;
-        let reader = self.take_reader(&mut inner);
-        drop(inner);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
+        self.0.wake_reader(inner);
     }
 
     /// Waits for items and appends up to `max` of them. False when the mailbox is closed and empty.
@@ -141,7 +205,7 @@ impl<T: Send> Mailbox<T> {
 
     #[inline]
     pub fn poll_batch(&self, cx: &mut Context<'_>, into: &mut Vec<T>, max: usize) -> Poll<bool> {
-        // `insert` and `close` remove the waker: while it is there, nothing has changed.
+        // Every push and `close` clear `waiting`: while it is set, nothing has changed.
         let waiting = self.0.waiting.load(Ordering::Acquire);
         if !waiting.is_null() && ptr::eq(waiting, cx.waker().data()) {
             return Poll::Pending;
@@ -199,6 +263,32 @@ mod tests {
         assert_eq!(poll(&one), Poll::Ready(false));
         assert_eq!(taken, [7]);
         assert_eq!(woken.map(|woken| woken.0.load(Ordering::Relaxed)), [1, 1]);
+    }
+
+    #[test]
+    fn quiet_items_share_a_doorbell_and_hold_up_no_other_item() {
+        let (mailbox, woken) = (Mailbox::bounded(100), Arc::<Woken>::default());
+        let (waker, wakes) = (Waker::from(woken.clone()), || woken.0.load(Ordering::Relaxed));
+        let take = || {
+            let mut taken = Vec::new();
+            while mailbox.poll_batch(&mut Context::from_waker(&waker), &mut taken, 10).is_ready() {}
+            taken
+        };
+        assert_eq!(take(), []);
+        let doorbell = mailbox.push_quietly(1, true).unwrap().unwrap();
+        assert!(mailbox.push_quietly(2, false).unwrap().is_none());
+        assert_eq!(wakes(), 0);
+        mailbox.push_completion(3);
+        assert_eq!((wakes(), take()), (1, vec![1, 2, 3]));
+        doorbell.wake();
+        assert_eq!(wakes(), 1, "nothing is left");
+
+        mailbox.set_patience(1);
+        assert!(mailbox.push_quietly(4, true).unwrap().is_none());
+        assert_eq!(take(), [4], "a timer finds it");
+        assert!(mailbox.push_quietly(5, true).unwrap().is_none());
+        mailbox.push_quietly(6, true).unwrap().unwrap().wake();
+        assert_eq!((wakes(), take()), (2, vec![5, 6]));
     }
 
     #[test]

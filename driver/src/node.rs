@@ -199,7 +199,7 @@ async fn assemble<R: Runtime>(
     let inner = Arc::new(Inner {
         rt: rt.clone(),
         config,
-        pending: PendingRequests::new(inbox.clone()),
+        pending: PendingRequests::new(inbox.clone(), R::wake_after_batch),
         latest_state: LatestState::new(first),
         watch_hubs,
         meters: meters.clone(),
@@ -240,6 +240,7 @@ async fn assemble<R: Runtime>(
         led: 0,
         feeder,
         turn: Turn::default(),
+        wakers: Vec::new(),
     };
     let ended = node.0.stopped.clone();
     let bugs = node.0.config.bugs;

@@ -21,6 +21,8 @@ use std::{
 pub struct PendingRequests {
     inbox: Mailbox<Input>,
     slots: Arc<Mutex<Slots>>,
+    /// [`Runtime::wake_after_batch`](crate::Runtime::wake_after_batch).
+    ring: fn(Waker),
 }
 
 #[derive(Default)]
@@ -61,8 +63,8 @@ enum State {
 }
 
 impl PendingRequests {
-    pub fn new(inbox: Mailbox<Input>) -> PendingRequests {
-        PendingRequests { inbox, slots: Arc::default() }
+    pub fn new(inbox: Mailbox<Input>, ring: fn(Waker)) -> PendingRequests {
+        PendingRequests { inbox, slots: Arc::default(), ring }
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
@@ -89,7 +91,12 @@ impl PendingRequests {
     }
 
     async fn send(&self, answer: Answer, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
-        let error = match self.inbox.push(input(answer.ticket)) {
+        let pushed = {
+            let input = input(answer.ticket);
+            let is_proposal = matches!(input, Input::Propose { .. });
+            self.inbox.push_quietly(input, is_proposal).map(|doorbell| doorbell.map_or((), self.ring))
+        };
+        let error = match pushed {
             Ok(()) => return answer.await,
             Err(Refused::Full) => ClientError::TooManyRequests,
             Err(Refused::Closed) => ClientError::Stopped,
@@ -111,19 +118,14 @@ impl PendingRequests {
         }
     }
 
-    /// Delivers a reply that the core made in this turn. Dropped if the caller has gone.
-    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: Turn) {
-        let waker = {
-            let mut slots = self.lock();
-            let Some(slot) = slots.find(ticket) else { return };
-            slot.timing.answered = turn;
-            match std::mem::replace(&mut slot.state, State::Done(outcome)) {
-                State::Waiting(waker) => waker,
-                State::Free | State::Done(_) => unreachable!("one reply for one ticket"),
-            }
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+    /// Delivers a reply that the core made in this turn, and returns the waker of its caller. Dropped if the caller has gone.
+    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: Turn) -> Option<Waker> {
+        let mut slots = self.lock();
+        let slot = slots.find(ticket)?;
+        slot.timing.answered = turn;
+        match std::mem::replace(&mut slot.state, State::Done(outcome)) {
+            State::Waiting(waker) => waker,
+            State::Free | State::Done(_) => unreachable!("one reply for one ticket"),
         }
     }
 

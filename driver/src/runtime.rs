@@ -15,7 +15,7 @@ use detcd_proto::{etcdserverpb as pb, leasepb, raftpb};
 use std::{
     future::{Future, poll_fn},
     io,
-    task::Poll,
+    task::{Poll, Waker},
 };
 
 pub trait Runtime: Clone + Send + Sync + 'static {
@@ -47,6 +47,15 @@ pub trait Runtime: Clone + Send + Sync + 'static {
             cx.waker().wake_by_ref();
             Poll::Pending
         })
+    }
+    /// Wakes `waker` once the other tasks that are ready on this serving thread have run, so that their requests reach the
+    /// core as one batch.
+    fn wake_after_batch(waker: Waker) {
+        waker.wake();
+    }
+    /// Wakes tasks of the serving threads with as few system calls as possible, and empties `wakers`.
+    fn wake_together(&self, wakers: &mut Vec<Waker>) {
+        wakers.drain(..).for_each(Waker::wake);
     }
     /// Runs a task on a serving thread, beside client connections. The task must yield after bounded work.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);

@@ -32,6 +32,8 @@ pub struct Turns<R: Runtime> {
     /// The next deadline of the core or the pacer.
     wake: Option<Moment>,
     last_turn: LastTurn,
+    /// The number of proposals that may wait in the inbox for the end of a WAL write.
+    patience: usize,
     /// A compaction has ended, and no view shows that yet.
     is_compacted: bool,
     recorder: Option<Box<Recorder>>,
@@ -64,6 +66,7 @@ impl<R: Runtime> Turns<R> {
             tally,
             wake,
             last_turn: LastTurn::default(),
+            patience: 0,
             is_compacted: false,
             recorder,
             repeats,
@@ -110,6 +113,11 @@ impl<R: Runtime> Turns<R> {
         for effect in self.effects.drain() {
             self.executor.execute(effect);
         }
+        let patience = if self.replica.proposals_await_wal() { self.inputs_max } else { 0 };
+        if mem::replace(&mut self.patience, patience) != patience {
+            self.inbox.set_patience(patience);
+        }
+        self.executor.rt.wake_together(&mut self.executor.wakers);
         self.last_turn = LastTurn {
             took: self.executor.rt.now() - begun,
             inputs,

@@ -85,15 +85,15 @@ impl WatchHubs {
         )
     }
 
-    pub fn publish(&self, update: &Arc<StateUpdate>) {
+    /// Appends the wakers of the hubs to `wakers`.
+    pub fn publish(&self, update: &Arc<StateUpdate>, wakers: &mut Vec<std::task::Waker>) {
         for (hub, backlog) in self.hubs.iter().zip(self.backlogs.iter()) {
-            match backlog.admit(update) {
-                Admission::Queued => {
-                    hub.push_completion(HubMessage::Hub(HubInput::StateUpdate(update.clone())))
-                }
-                Admission::FirstSkipped => hub.push_completion(HubMessage::Skip),
-                Admission::Skipped => {}
-            }
+            let message = match backlog.admit(update) {
+                Admission::Queued => HubMessage::Hub(HubInput::StateUpdate(update.clone())),
+                Admission::FirstSkipped => HubMessage::Skip,
+                Admission::Skipped => continue,
+            };
+            wakers.extend(hub.push_unwoken(message));
         }
     }
 

@@ -36,7 +36,7 @@ const IDLE: u8 = 1;
 /// The WAL thread polls the turns before it does anything that can block.
 const WANTED: u8 = 2;
 
-/// What the current thread is doing.
+/// The job of the current thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Other,

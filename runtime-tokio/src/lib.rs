@@ -23,6 +23,7 @@ mod percent;
 pub mod profile;
 mod read_to_end;
 pub mod recorder;
+mod relay;
 pub mod reload;
 pub mod runtime;
 mod seeded_bugs;

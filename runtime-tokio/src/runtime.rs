@@ -17,6 +17,7 @@ use std::{
     future::Future,
     hash::BuildHasher as _,
     sync::{Arc, Mutex},
+    task::Waker,
 };
 
 /// Clock, disk, network and threads. Cheap to clone.
@@ -110,6 +111,14 @@ impl Runtime for Tokio {
     /// Lets the reactor serve connections in between. A task that only wakes itself does not ensure that.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
+    }
+
+    fn wake_after_batch(waker: Waker) {
+        crate::relay::wake_after_ready_tasks(waker);
+    }
+
+    fn wake_together(&self, wakers: &mut Vec<Waker>) {
+        self.0.reactors.wake_together(wakers);
     }
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

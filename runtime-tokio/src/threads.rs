@@ -2,15 +2,16 @@
 //! block, such as the WAL writer, have dedicated threads. `workers` has the threads for heavy requests.
 //!
 //! Each reactor is a single-threaded runtime. Measurements showed it faster than tokio's work stealing.
-use crate::log::fatal;
+use crate::{log::fatal, relay::Relay};
 use detcd_driver::Fault;
 use std::{
     future::{Future, pending},
     io,
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
+    task::Waker,
     thread,
     time::Duration,
 };
@@ -41,6 +42,7 @@ pub async fn keep_tidy() {
 /// The threads that carry connections. They end on drop.
 pub struct Reactors {
     handles: Vec<Handle>,
+    relays: Vec<Arc<Relay>>,
     next: AtomicUsize,
     /// Started on first use: a proxy has no core.
     consensus: OnceLock<(Handle, oneshot::Sender<()>)>,
@@ -56,7 +58,11 @@ impl Reactors {
     pub fn start(count: usize) -> io::Result<Reactors> {
         let started = (0..count.max(1)).map(|number| start_reactor(format!("reactor-{number}")));
         let (handles, stops) = started.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
-        Ok(Reactors { handles, next: AtomicUsize::new(0), consensus: OnceLock::new(), _stop: stops })
+        let relays: Vec<Arc<Relay>> = handles.iter().map(|_| Arc::default()).collect();
+        for (handle, relay) in handles.iter().zip(&relays) {
+            handle.spawn(relay.clone().run());
+        }
+        Ok(Reactors { handles, relays, next: AtomicUsize::new(0), consensus: OnceLock::new(), _stop: stops })
     }
 
     /// The thread of the core and the peer links. No client connection is served on it, at any number of CPUs.
@@ -66,6 +72,15 @@ impl Reactors {
                 .unwrap_or_else(|error| fatal(&Fault(format!("cannot start the thread consensus: {error}"))))
         };
         &self.consensus.get_or_init(start).0
+    }
+
+    /// Wakes tasks of the reactors from another thread, and empties `wakers`.
+    pub fn wake_together(&self, wakers: &mut Vec<Waker>) {
+        match &self.relays[..] {
+            [only] if wakers.len() > 1 => only.wake_all(wakers.drain(..)),
+            // A waker does not tell its reactor. With several reactors there are idle cores, so none is preempted.
+            _ => wakers.drain(..).for_each(Waker::wake),
+        }
     }
 
     /// The next reactor, round robin.

@@ -326,6 +326,14 @@ impl Replica {
         (self.applied, self.applied_term)
     }
 
+    /// Whether a turn could do nothing for a proposal before `Persisted` arrives: there is no peer to send it to.
+    pub fn proposals_await_wal(&self) -> bool {
+        !self.persist.is_idle()
+            && !self.is_disk_full
+            && self.raft.is_leader()
+            && self.state.members.shared().len() == 1
+    }
+
     /// Whether an entry is partly applied. Such a replica cannot be saved.
     pub fn is_mid_entry(&self) -> bool {
         self.paused_entry.is_some()
