@@ -58,3 +58,13 @@ fn members_run_on_the_queue_as_where_madsim_is_missing() {
     let (one, two) = (run::run(3, options), run::run(3, options));
     assert_eq!((&one.verdict, one.digest), (&Verdict::Clean, two.digest));
 }
+
+#[test]
+fn observers_do_not_change_a_run_whose_work_costs_time() {
+    for (seed, engine) in [(1, Engine::default()), (2, Engine::Replica), (7, Engine::Queue)] {
+        let options = Options { engine, profile: Profile::Heavy, ..Options::default() };
+        let plain = run::run(seed, options);
+        let recorded = run::run(seed, Options { record: true, ..options });
+        assert_eq!((&plain.verdict, plain.digest), (&Verdict::Clean, recorded.digest), "seed {seed}");
+    }
+}

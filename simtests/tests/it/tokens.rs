@@ -24,6 +24,10 @@ const DIGESTS: &[(&str, &str)] = &[
     ("values-m7", "caa4eb35886265b1"),
     ("archive-m9", "c98f8b11107c7882"),
     ("learners-m9", "910c56a7b31412d9"),
+    ("all-m10", "497f960ffe9bf44a"),
+    ("archive-m10", "379641351f43408b"),
+    ("learners-m10", "b1316dcc826c51bb"),
+    ("heavy-m10", "79a8fae0f091f40d"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.
