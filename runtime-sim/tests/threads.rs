@@ -15,7 +15,7 @@ struct Steps(Arc<Mutex<Vec<(&'static str, u64)>>>);
 
 impl Steps {
     fn note(&self, name: &'static str, sim: &Sim) {
-        self.0.lock().unwrap().push((name, sim.handle().now() / MS));
+        self.0.lock().expect("no step panics").push((name, sim.handle().now() / MS));
     }
 
     /// A task that wakes after `ms`, and visits so many records.
@@ -37,7 +37,7 @@ impl Steps {
 
 observer! {
     impl Observer for Steps (&mut self, world) {
-        Worked { task, is_orphan: true, .. } => { self.0.lock().unwrap().push((task.name, world.now() / MS)) }
+        Worked { task, is_orphan: true, .. } => { self.0.lock().expect("no step panics").push((task.name, world.now() / MS)) }
     }
 }
 
@@ -61,10 +61,10 @@ fn assert_steps(boot: fn(&Sim, &Steps), waived_ms: u64, expected: &[(&str, u64)]
         });
         handle.sleep(1_000 * MS).await;
         handle.end().await;
-        steps.0.lock().unwrap().clone()
+        steps.0.lock().expect("no step panics").clone()
     };
     for steps in [perform(1, scenario), perform_tasks(1, scenario), perform_queued(1, scenario)] {
-        assert_eq!(steps.unwrap(), expected);
+        assert_eq!(steps.expect("the scenario ends"), expected);
     }
 }
 

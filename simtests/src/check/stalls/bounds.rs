@@ -4,16 +4,12 @@
 //! The bounds count visited records. They allow for the request's own size and for the number of leases and watchers, but
 //! not for the number of keys. They are sharp only in plans with heavy clients, whose limits are far below their keys.
 use crate::plan::{Plan, heavy::PUTS_PER_TXN};
-use detcd_core::store::Keyspace;
 use detcd_runtime_sim::{Nodes, Slot, Task, Thread, World, observer};
 
 /// The most searches, edits and steps of iterators for one unit of a limit, such as a deleted key.
 const RECORDS_PER_UNIT: u64 = 8;
 /// A new leader visits every lease, and so does a list of leases or a round of renewals.
 const RECORDS_PER_LEASE: u64 = 8;
-/// The most bytes that one write counts, with a small value and with a large one.
-const SMALL_WRITE_BYTES: u64 = 256;
-const LARGE_WRITE_BYTES: u64 = 4_096 + SMALL_WRITE_BYTES;
 /// A job may finish the slice in which its caller leaves.
 const ORPHAN_POLLS_MAX: u64 = 1;
 
@@ -24,9 +20,6 @@ pub struct BoundedWork {
     nodes: Nodes,
     core: u64,
     serving: u64,
-    /// The most bytes that one turn writes, and the budget for values on the heap.
-    written_bytes: u64,
-    hot_bytes: u64,
     /// The task that each member polled last after its caller had left, and how often in a row.
     orphans: Vec<(u64, u64)>,
 }
@@ -34,7 +27,7 @@ pub struct BoundedWork {
 impl BoundedWork {
     pub fn new(plan: &Plan, nodes: Nodes) -> BoundedWork {
         let (settings, limits) = (&plan.settings, &plan.settings.limits);
-        // An entry that is too small to be sliced can follow a slice. A compaction earns its share of both.
+        // An entry that is too small to be sliced can follow a slice. Compaction and relocation earn their share of both.
         let applied = 2 * limits.apply_slice_records;
         let upkeep = limits.compaction_slice + settings.relocation_batch + limits.upkeep * applied;
         let slices = [
@@ -47,23 +40,7 @@ impl BoundedWork {
         let serving = slices.into_iter().max().unwrap_or(0) + plan.watchers.len();
         let records = |units: usize| RECORDS_PER_UNIT * (units as u64 + PUTS_PER_TXN);
         let orphans = vec![(0, 0); settings.slots()];
-        let has_large_values = plan.large_permille > 0 || plan.burst.requests > 0;
-        BoundedWork {
-            nodes,
-            core: records(applied + upkeep),
-            serving: records(serving),
-            written_bytes: applied as u64
-                * if has_large_values { LARGE_WRITE_BYTES } else { SMALL_WRITE_BYTES },
-            hot_bytes: settings.memory.budget.map_or(u64::MAX, |budget| budget.hot_bytes),
-            orphans,
-        }
-    }
-
-    /// The visits that the bytes of one turn earn a relocation. It must end before the writes make the next file due: after
-    /// a quarter of the keyspace, or the budget for hot values.
-    fn relocated(&self, keyspace: &Keyspace) -> u64 {
-        let period = (keyspace.bytes_total() / 4).min(self.hot_bytes).max(self.written_bytes);
-        keyspace.relocation_visits() as u64 * self.written_bytes / period
+        BoundedWork { nodes, core: records(applied + upkeep), serving: records(serving), orphans }
     }
 
     fn worked(&mut self, member: Slot, task: Task, records: u64, world: &mut World) {
@@ -75,10 +52,8 @@ impl BoundedWork {
         if records <= bound / 4 {
             return;
         }
-        let bound = self.nodes.latest(world, member).map_or(bound, |update| {
-            let relocated = if task.name == CORE { self.relocated(&update.view.keyspace) } else { 0 };
-            bound + relocated + RECORDS_PER_LEASE * update.view.leases.len() as u64
-        });
+        let leases = self.nodes.latest(world, member).map_or(0, |update| update.view.leases.len() as u64);
+        let bound = bound + RECORDS_PER_LEASE * leases;
         if records > bound {
             let (who, name) = (member + 1, task.name);
             let text = format!(
