@@ -158,7 +158,12 @@ pub(crate) fn choose(
                 session.recorded.generators[generator].choices.extend([id, n, value]);
                 value
             }
-            Mode::Replay => session.next(generator, n, place).unwrap_or_else(draw),
+            Mode::Replay => {
+                // The generator advances too. Otherwise it would repeat the recorded values once they end, and two lives of a
+                // member could get the same entropy, and so the same request ids.
+                let drawn = draw();
+                session.next(generator, n, place).unwrap_or(drawn)
+            }
         }
     })
 }
@@ -235,6 +240,20 @@ mod tests {
         let text = finish().unwrap().1.expect("one choice too many is reported");
         assert!(text.starts_with("choice 0 of generator 3.3 is one among 7 at "), "{text}");
         assert!(finish().is_none());
+    }
+
+    #[test]
+    fn a_generator_does_not_start_over_when_its_recording_ends() {
+        let entropy = |n: usize| {
+            let mut rng = Rng::new(5, Concern::Entropy);
+            (0..n).map(|_| rng.u64()).collect::<Vec<_>>()
+        };
+        let straight = entropy(4);
+        record();
+        entropy(2);
+        replay(finish().unwrap().0);
+        assert_eq!(entropy(4), straight);
+        finish();
     }
 
     #[test]
