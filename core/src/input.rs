@@ -58,6 +58,8 @@ pub struct Pace {
     pub compaction_visits: usize,
     /// Records that are visited to move values to a file.
     pub relocation_visits: usize,
+    /// Publish the state after them: the last view keeps the old trees beside the new trees.
+    pub publishes_relocation: bool,
     /// Begin a checkpoint, if that is possible.
     pub checkpoint: bool,
     /// Begin a spill file, if that is possible.

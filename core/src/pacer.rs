@@ -61,6 +61,8 @@ impl Pacer {
                 pace.relocation_visits = pace.relocation_visits.saturating_add(config.relocation_batch);
             }
         }
+        // Writes publish anyway, and each view makes the next write copy its paths and wakes the watch hubs.
+        pace.publishes_relocation = pace.relocation_visits > 0 && now >= self.busy_until;
         (pace != Pace::default()).then_some(pace)
     }
 
@@ -81,6 +83,7 @@ impl Pacer {
                 0
             },
             relocation_visits: self.relocation_visits(config, &backlog),
+            publishes_relocation: false,
             checkpoint: self.is_checkpoint_due(now, config, backlog.checkpoint),
             spill: self.is_spill_due(now, config, &backlog),
         };

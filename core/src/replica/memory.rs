@@ -92,11 +92,9 @@ impl Replica {
     }
 
     /// Makes a slice of the records cold that a file has. The walk also passes the records that were just written.
-    pub(super) fn continue_relocation(&mut self, visits: usize, written: Written) {
+    pub(super) fn continue_relocation(&mut self, visits: usize, written: Written, publishes: bool) {
         if let Some(holder) = self.relocating().filter(|_| visits > 0 || written.records > 0) {
-            self.state.store.relocate_step(holder, visits, written.records);
-            // The last published view would keep the old trees beside the new trees.
-            self.is_dirty = true;
+            self.is_dirty |= self.state.store.relocate_step(holder, visits, written.records) || publishes;
         }
     }
 

@@ -146,6 +146,7 @@ impl Replica {
         self.continue_relocation(
             batch.saturating_add(usize::try_from(earned).unwrap_or(usize::MAX)),
             written,
+            true,
         );
     }
 

@@ -21,7 +21,7 @@ saved!(enum MemberChange {
     2 Update { id: id, peer_urls: peer_urls }
     3 Promote { 0: id }
 });
-saved!(struct Pace { compaction_visits, relocation_visits, checkpoint, spill });
+saved!(struct Pace { compaction_visits, relocation_visits, publishes_relocation, checkpoint, spill });
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct Restored { view, log_position, bytes });
 
