@@ -10,11 +10,12 @@ use crate::{
     mailbox::Mailbox,
     meters::Meters,
     pending_requests::{PendingRequests, Turn},
+    retired::Retired,
     snapshot_transfer::{Decision, Outgoing},
     telemetry::{self, LastTurn},
     watch_hubs::WatchHubs,
 };
-use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, StateUpdate, store::Keyspace};
+use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, store::Keyspace};
 use std::{sync::Arc, task::Waker};
 
 pub struct EffectExecutor<R: Runtime> {
@@ -33,8 +34,7 @@ pub struct EffectExecutor<R: Runtime> {
     pub heartbeat_interval: Span,
     /// Applying an entry is logged if it takes longer.
     pub slow_apply: Span,
-    /// A state update with more changes is freed on a worker thread.
-    pub freed_inline: usize,
+    pub retired: Retired,
     pub credentials: Arc<Credentials>,
     /// Opened when this member has been removed from the cluster.
     pub expelled: Latch,
@@ -80,16 +80,11 @@ impl<R: Runtime> EffectExecutor<R> {
                 if let Some(feeder) = &mut self.feeder {
                     feeder.publish(&self.rt, &update, self.turn.begun);
                 }
-                let is_large =
-                    |update: &StateUpdate| update.is_jump || update.changes.len() > self.freed_inline;
-                let replaces_much = is_large(&update);
+                let is_large = self.retired.is_large(&update);
                 let before = self
                     .latest_state
                     .publish(update, |update| self.watch_hubs.publish(update, &mut self.wakers));
-                if replaces_much || is_large(&before) {
-                    // The last reference frees every change, and every node of the trees that was replaced.
-                    self.rt.spawn_worker("free-state", async move { drop(before) });
-                }
+                self.retired.add(&self.rt, before, is_large);
                 // After the publication: the task runs on another thread, and must see that this member leads.
                 if raft_status.leader == Some(self.me) && raft_status.term > self.led {
                     self.led = raft_status.term;

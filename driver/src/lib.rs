@@ -37,6 +37,7 @@ mod polled;
 mod pool;
 pub mod recorder;
 mod recovery;
+mod retired;
 pub mod runtime;
 mod size_probe;
 mod snapshot_transfer;

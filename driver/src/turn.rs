@@ -118,6 +118,7 @@ impl<R: Runtime> Turns<R> {
             self.inbox.set_patience(patience);
         }
         self.executor.rt.wake_together(&mut self.executor.wakers);
+        self.executor.retired.free_unused();
         self.last_turn = LastTurn {
             took: self.executor.rt.now() - begun,
             inputs,

@@ -1,0 +1,44 @@
+//! Frees replaced state updates on the right thread.
+//!
+//! The last reference to an update frees its changes, and the tree nodes that later writes have copied. If a reader or a hub
+//! drops it, the nodes and their reference counts travel between cores with every batch. So the core's thread keeps a
+//! replaced update until the others have let go. A large update would take too long there, and goes to a worker.
+use crate::Runtime;
+use detcd_core::{Limits, StateUpdate};
+use std::{mem, sync::Arc};
+
+/// Hubs let go of an update when they take the next. A reader that holds it longer frees it itself.
+const KEPT: usize = 2;
+
+pub struct Retired {
+    /// The oldest first.
+    updates: Vec<Arc<StateUpdate>>,
+    /// The most changes that a turn makes without a large entry.
+    changes_max: usize,
+}
+
+impl Retired {
+    pub fn new(limits: &Limits) -> Retired {
+        Retired { updates: Vec::new(), changes_max: 2 * limits.apply_slice_records }
+    }
+
+    pub fn is_large(&self, update: &StateUpdate) -> bool {
+        update.is_jump || update.changes.len() > self.changes_max
+    }
+
+    /// `is_successor_large`: the update that has replaced this one shares little with it.
+    pub fn add(&mut self, rt: &impl Runtime, replaced: Arc<StateUpdate>, is_successor_large: bool) {
+        let is_large = is_successor_large || self.is_large(&replaced);
+        self.updates.push(replaced);
+        if is_large {
+            let updates = mem::take(&mut self.updates);
+            rt.spawn_worker("free-state", async move { drop(updates) });
+        }
+    }
+
+    /// Called after each turn.
+    pub fn free_unused(&mut self) {
+        self.updates.retain(|update| Arc::strong_count(update) > 1);
+        self.updates.drain(..self.updates.len().saturating_sub(KEPT));
+    }
+}
