@@ -9,7 +9,7 @@ use crate::{
     log_writer::Write,
     mailbox::Mailbox,
     meters::Meters,
-    pending_requests::{PendingRequests, Turn},
+    pending_requests::{PendingRequests, Resolved, Turn},
     retired::Retired,
     snapshot_transfer::{Decision, Outgoing},
     telemetry::{self, LastTurn},
@@ -80,11 +80,10 @@ impl<R: Runtime> EffectExecutor<R> {
                 if let Some(feeder) = &mut self.feeder {
                     feeder.publish(&self.rt, &update, self.turn.begun);
                 }
-                let is_large = self.retired.is_large(&update);
                 let before = self
                     .latest_state
-                    .publish(update, |update| self.watch_hubs.publish(update, &mut self.wakers));
-                self.retired.add(&self.rt, before, is_large);
+                    .publish(update.clone(), |update| self.watch_hubs.publish(update, &mut self.wakers));
+                self.retired.add(&self.rt, before, &update);
                 // After the publication: the task runs on another thread, and must see that this member leads.
                 if raft_status.leader == Some(self.me) && raft_status.term > self.led {
                     self.led = raft_status.term;
@@ -92,9 +91,14 @@ impl<R: Runtime> EffectExecutor<R> {
                     self.versions.push(()).ok();
                 }
             }
-            Effect::Reply { ticket, outcome } => {
-                self.wakers.extend(self.pending.resolve(ticket, outcome, self.turn))
-            }
+            Effect::Reply { ticket, outcome } => match self.pending.resolve(ticket, outcome, self.turn) {
+                Resolved::Delivered(waker) => self.wakers.extend(waker),
+                // It can hold the last reference to the keyspace before a large delete.
+                Resolved::Abandoned(Some(deferred)) => {
+                    self.rt.spawn_worker("free-state", async move { drop(deferred) })
+                }
+                Resolved::Abandoned(None) => {}
+            },
             Effect::Peers { peers, removed } => self.rt.net().set_peers(&peers, &removed),
             Effect::Expelled => self.expelled.open(),
             Effect::Released => self.released.open(),

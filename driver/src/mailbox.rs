@@ -274,7 +274,7 @@ mod tests {
             while mailbox.poll_batch(&mut Context::from_waker(&waker), &mut taken, 10).is_ready() {}
             taken
         };
-        assert_eq!(take(), []);
+        assert!(take().is_empty());
         let doorbell = mailbox.push_quietly(1, true).unwrap().unwrap();
         assert!(mailbox.push_quietly(2, false).unwrap().is_none());
         assert_eq!(wakes(), 0);

@@ -9,7 +9,7 @@ use crate::{
     latch::Latch,
     mailbox::{Mailbox, Refused},
 };
-use detcd_core::{ClientError, Input, Moment, Outcome, Ticket};
+use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::Deferred};
 use std::{
     future::Future,
     pin::Pin,
@@ -54,6 +54,13 @@ pub struct Timing {
 pub struct Turn {
     pub begun: Moment,
     pub ended: Moment,
+}
+
+pub enum Resolved {
+    /// With the waker of the caller, if that waits already.
+    Delivered(Option<Waker>),
+    /// The caller has gone, and leaves these reads.
+    Abandoned(Option<Box<Deferred>>),
 }
 
 enum State {
@@ -118,13 +125,19 @@ impl PendingRequests {
         }
     }
 
-    /// Delivers a reply that the core made in this turn, and returns the waker of its caller. Dropped if the caller has gone.
-    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: Turn) -> Option<Waker> {
+    /// Delivers a reply that the core made in this turn.
+    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: Turn) -> Resolved {
         let mut slots = self.lock();
-        let slot = slots.find(ticket)?;
+        let Some(slot) = slots.find(ticket) else {
+            return Resolved::Abandoned(if let Ok(Reply::Deferred(deferred)) = outcome {
+                Some(deferred)
+            } else {
+                None
+            });
+        };
         slot.timing.answered = turn;
         match std::mem::replace(&mut slot.state, State::Done(outcome)) {
-            State::Waiting(waker) => waker,
+            State::Waiting(waker) => Resolved::Delivered(waker),
             State::Free | State::Done(_) => unreachable!("one reply for one ticket"),
         }
     }

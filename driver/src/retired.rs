@@ -15,20 +15,26 @@ pub struct Retired {
     updates: Vec<Arc<StateUpdate>>,
     /// The most changes that a turn makes without a large entry.
     changes_max: usize,
+    /// The most records that the work which they earn removes.
+    removed_max: u64,
 }
 
 impl Retired {
     pub fn new(limits: &Limits) -> Retired {
-        Retired { updates: Vec::new(), changes_max: 2 * limits.apply_slice_records }
+        let changes_max = 2 * limits.apply_slice_records;
+        Retired { updates: Vec::new(), changes_max, removed_max: (limits.upkeep * changes_max) as u64 }
     }
 
-    pub fn is_large(&self, update: &StateUpdate) -> bool {
-        update.is_jump || update.changes.len() > self.changes_max
+    /// Whether freeing `replaced` can take longer than a turn may.
+    fn is_large(&self, replaced: &StateUpdate, successor: &StateUpdate) -> bool {
+        let changes_much = |update: &StateUpdate| update.is_jump || update.changes.len() > self.changes_max;
+        // The slices of a compaction publish nothing, so the last view holds every record that they have removed.
+        let removed = successor.tally.compacted_records.saturating_sub(replaced.tally.compacted_records);
+        changes_much(replaced) || changes_much(successor) || removed > self.removed_max
     }
 
-    /// `is_successor_large`: the update that has replaced this one shares little with it.
-    pub fn add(&mut self, rt: &impl Runtime, replaced: Arc<StateUpdate>, is_successor_large: bool) {
-        let is_large = is_successor_large || self.is_large(&replaced);
+    pub fn add(&mut self, rt: &impl Runtime, replaced: Arc<StateUpdate>, successor: &StateUpdate) {
+        let is_large = self.is_large(&replaced, successor);
         self.updates.push(replaced);
         if is_large {
             let updates = mem::take(&mut self.updates);

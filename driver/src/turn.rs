@@ -126,10 +126,19 @@ impl<R: Runtime> Turns<R> {
             is_mid_entry: self.replica.is_mid_entry(),
             pace: pace.unwrap_or_default(),
         };
-        if !self.replica.is_mid_entry()
-            && mem::take(&mut self.is_compacted)
-            && let Some(done) = self.executor.latest_state.latest().view.keyspace.compaction_hashes().last()
-        {
+        if self.is_compacted {
+            self.announce_compaction();
+        }
+    }
+
+    /// Logs the end of a compaction once a view shows it. In the middle of a large entry, views are older.
+    fn announce_compaction(&mut self) {
+        let keyspace = &self.executor.latest_state.latest().view.keyspace;
+        if self.replica.is_mid_entry() && keyspace.pending_compactions() > 0 {
+            return;
+        }
+        self.is_compacted = false;
+        if let Some(done) = keyspace.compaction_hashes().last() {
             let line = Line::new("finished scheduled compaction");
             let line = line.with("compact-revision", done.hash_revision).with("hash", u64::from(done.hash));
             self.executor.rt.announce(line);

@@ -21,10 +21,10 @@ pub enum Command {
 
 impl Command {
     /// Whether the request itself shows that it takes at most `visits`.
-    pub fn is_within(&self, mut visits: usize) -> bool {
+    pub fn is_within(&self, visits: usize) -> bool {
         match self {
             Command::Delete(request) => request.range_end.is_empty(),
-            Command::Txn(request) => txn::is_within(request, &mut visits),
+            Command::Txn(request) => txn::is_within(request, visits, &mut { visits }),
             Command::Revoke(_) => false,
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     deferred::{Read, Reads},
     lease,
     query::{Comparing, range_in, readable_in_txn},
-    store::{Change, Keyspace, Store},
+    store::{Change, Keyspace, Record, Store},
 };
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use core::{
@@ -21,7 +21,7 @@ use detcd_proto::etcdserverpb::{
     compare::CompareTarget, request_op::Request, response_op::Response,
 };
 
-/// Comparing a value counts as this many visits: the value can be large, or on the disk.
+/// Reading a value counts as this many visits: the value can be large, or on the disk.
 const VALUE_VISITS: usize = 16;
 
 /// Applies a transaction in one piece. It is rejected as a whole, before anything is written, if an operation on the chosen
@@ -39,16 +39,35 @@ pub fn apply(
 }
 
 /// Whether the transaction compares and deletes only single keys, and has at most `visits` compares and operations.
-pub(super) fn is_within(request: &TxnRequest, visits: &mut usize) -> bool {
-    let own = request.compare.len() + request.success.len().max(request.failure.len());
+/// `whole` is the budget of a turn.
+pub(super) fn is_within(request: &TxnRequest, whole: usize, visits: &mut usize) -> bool {
+    let ops = || request.success.iter().chain(&request.failure);
+    let values = request.compare.iter().filter(|guard| compares_value(guard)).count()
+        + ops().filter(|op| keeps_value(op)).count();
+    // Values can be large or on the disk. A compare-and-swap reads one, and a second rules the transaction out.
+    let own = (request.compare.len() + request.success.len().max(request.failure.len()))
+        .saturating_add(values.saturating_mul(whole / 2));
     let Some(left) = visits.checked_sub(own) else { return false };
     *visits = left;
     request.compare.iter().all(|guard| guard.range_end.is_empty())
-        && request.success.iter().chain(&request.failure).all(|op| match &op.request {
+        && ops().all(|op| match &op.request {
             Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
-            Some(Request::RequestTxn(nested)) => is_within(nested, visits),
+            Some(Request::RequestTxn(nested)) => is_within(nested, whole, visits),
             Some(Request::RequestRange(_) | Request::RequestPut(_)) | None => true,
         })
+}
+
+/// The cost of reading this record's value.
+pub(crate) fn visits_of_value(record: &Record) -> usize {
+    VALUE_VISITS * record.visits()
+}
+
+fn compares_value(guard: &Compare) -> bool {
+    guard.target == CompareTarget::Value as i32
+}
+
+fn keeps_value(op: &RequestOp) -> bool {
+    matches!(&op.request, Some(Request::RequestPut(put)) if put.ignore_value)
 }
 
 /// How far a transaction has come.
@@ -154,7 +173,7 @@ impl Planner<'_> {
         if *self.budget == 0 {
             return Poll::Pending;
         }
-        let weight = if guard.target == CompareTarget::Value as i32 { VALUE_VISITS } else { 1 };
+        let weight = if compares_value(guard) { VALUE_VISITS } else { 1 };
         let granted = self.budget.div_ceil(weight);
         let (mut comparing, mut left) =
             (self.comparing.take().unwrap_or_else(|| Comparing::new(guard)), granted);
@@ -208,6 +227,11 @@ impl Level {
             if *slice.budget == 0 {
                 return Poll::Pending;
             }
+            let kept = match &op.request {
+                Some(Request::RequestPut(put)) if put.ignore_value => slice.write.keyspace().get(&put.key, 0),
+                _ => None,
+            };
+            let visits = kept.map_or(1, visits_of_value);
             let response = match &op.request {
                 Some(Request::RequestRange(request)) => {
                     Some(Response::ResponseRange(defer(slice.write.keyspace(), request, slice.reads)))
@@ -229,7 +253,7 @@ impl Level {
                 }
                 None => None,
             };
-            *slice.budget = slice.budget.saturating_sub(1);
+            *slice.budget = slice.budget.saturating_sub(visits);
             self.responses.push(ResponseOp { response });
         }
         Poll::Ready(TxnResponse {

@@ -74,6 +74,8 @@ pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> 
             pairs += weight;
         }
     }
+    // One large value among the samples stands for many, but no response is larger than the keyspace.
+    let total = total.min(keyspace.bytes_total() + PAIR * keyspace.records() as u64);
     // A sort by value first puts all cold records into file order. A merge sort holds each entry twice.
     let sorted = match Order::of(request) {
         order if order.is_natural() => 0,
@@ -107,4 +109,43 @@ pub fn of_txn(keyspace: &Keyspace, request: &TxnRequest, samples: usize) -> u64 
         costs.sum()
     });
     u64::max(branches[0], branches[1])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SeededBugs, store::Store};
+    use alloc::{format, vec};
+
+    fn everything(revision: i64) -> RangeRequest {
+        RangeRequest { key: "k".into(), range_end: "l".into(), revision, ..RangeRequest::default() }
+    }
+
+    fn put_all(store: &mut Store, keys: usize) {
+        for number in 0..keys {
+            store.begin().put(format!("k{number:05}").as_bytes(), &[7; 100], 0);
+        }
+    }
+
+    #[test]
+    fn samples_do_not_all_meet_the_same_version_of_their_keys() {
+        let mut store = Store::new(SeededBugs::NONE);
+        put_all(&mut store, 2560);
+        put_all(&mut store, 2560);
+        let past = everything(store.keyspace().revision());
+        store.begin().put(b"other", b"", 0);
+        let (estimate, exact) =
+            (of_range(store.keyspace(), &past, 256), of_range(store.keyspace(), &past, 1 << 20));
+        assert!((exact * 3 / 4..exact * 5 / 4).contains(&estimate), "{estimate} for {exact}");
+    }
+
+    #[test]
+    fn one_large_value_does_not_make_a_range_larger_than_the_keyspace() {
+        for large in 0..20 {
+            let mut store = Store::new(SeededBugs::NONE);
+            put_all(&mut store, 20);
+            store.begin().put(format!("k{large:05}").as_bytes(), &vec![7; 100_000], 0);
+            assert!(of_range(store.keyspace(), &everything(0), 1) < 120_000);
+        }
+    }
 }

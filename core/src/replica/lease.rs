@@ -59,6 +59,8 @@ impl Replica {
     pub(super) fn lease_granted(&mut self, now: Moment, id: i64) {
         if let (Some(deadlines), Some(lease)) = (&mut self.deadlines, self.state.leases.get(id)) {
             deadlines.grant(now, id, lease.ttl);
+            // A faster follower may have answered the grant, and its first renewal may wait here.
+            self.reads.screen_again();
         }
     }
 

@@ -146,6 +146,11 @@ impl Reads {
         renewals
     }
 
+    /// Lets [`Reads::take_renewals`] look at every confirmed round again.
+    pub fn screen_again(&mut self) {
+        self.confirmed.iter_mut().for_each(|confirmed| confirmed.is_screened = false);
+    }
+
     /// The leader that the round in flight went to leads no longer.
     pub fn abandon(&mut self, out: &mut Vec<Reader>) {
         if let Some(round) = self.round.take() {

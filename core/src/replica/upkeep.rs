@@ -69,10 +69,10 @@ impl Replica {
 
     /// Answers the clients that wait for a physical compaction, once a view can show it.
     fn reply_to_compactions(&mut self) {
-        if self.compactions.is_empty() || self.is_mid_entry() {
+        if self.compactions.is_empty() {
             return;
         }
-        let done = self.state.store.compacted_physically();
+        let done = self.state.complete().0.compacted_physically();
         let ended = self.compactions.extract_if(.., |(bound, ..)| *bound <= done);
         self.replies.extend(ended.map(|(_, ticket, outcome)| (ticket, outcome)));
     }

@@ -64,7 +64,7 @@ impl State {
     }
 
     /// The keyspace and the leases after the last complete entry.
-    pub(super) fn complete(&self) -> (&Keyspace, &lease::Table) {
+    pub(crate) fn complete(&self) -> (&Keyspace, &lease::Table) {
         match &self.paused {
             Some(paused) => (&paused.before.0, &paused.before.1),
             None => (self.store.keyspace(), &self.leases),

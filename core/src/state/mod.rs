@@ -259,6 +259,9 @@ impl State {
             revision: header.auth_revision,
         });
         let executed = if let Some(put) = &request.put {
+            if put.ignore_value {
+                budget.spend(self.store.keyspace().get(&put.key, 0).map_or(0, command::txn::visits_of_value));
+            }
             self.put(&who, put, changes, Reads::new(put.prev_kv && is_awaited(id)))
         } else {
             match self.admit(&who, request) {

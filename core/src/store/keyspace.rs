@@ -180,7 +180,7 @@ impl Keyspace {
         self.log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
     }
 
-    /// Evenly spaced pairs of `range` at revision `at`, each with the number of pairs that it stands for. Takes `samples`
+    /// Spaced pairs of `range` at revision `at`, each with the number of pairs that it stands for. Takes `samples`
     /// searches, and at least one. Only the first `among` pairs count, or stored versions if `at` is in the past.
     pub fn sample(
         &self,
@@ -190,7 +190,7 @@ impl Keyspace {
         samples: usize,
     ) -> impl Iterator<Item = (&Record, usize)> {
         let is_newest = self.is_newest(at);
-        let versions = match is_newest {
+        let mut versions = match is_newest {
             true => self.history.range_counted(before(range), within(range)),
             false => self.history.range(before(range), within(range)),
         };
@@ -198,11 +198,17 @@ impl Keyspace {
         // The versions of one key are sampled by the one that is read.
         let single = range.is_single().then(|| self.get(&range.start, at)).flatten();
         let stride = len.div_ceil(samples.max(1)).max(1);
-        let spaced = versions.take(if range.is_single() { 0 } else { len }).step_by(stride).enumerate();
-        let spaced = spaced.filter_map(move |(nth, (ByKey(record), _))| {
+        let strides = if range.is_single() { 0 } else { len.div_ceil(stride) };
+        let mut passed = 0;
+        let spaced = (0..strides).filter_map(move |nth| {
+            // A fixed offset could meet the same version of every key, and none that is visible.
+            let weight = stride.min(len - nth * stride);
+            let place = nth * stride + scattered(nth) % weight;
+            let (ByKey(record), _) = versions.nth(place - passed)?;
+            passed = place + 1;
             let is_visible = is_newest
                 || self.get(record.key(), at).is_some_and(|visible| visible.revision() == record.revision());
-            is_visible.then_some((record, stride.min(len - nth * stride)))
+            is_visible.then_some((record, weight))
         });
         single.map(|record| (record, 1)).into_iter().chain(spaced)
     }
@@ -307,6 +313,12 @@ impl Keyspace {
     pub fn is_newest(&self, at: i64) -> bool {
         at <= 0 || at >= self.revision
     }
+}
+
+/// A number without a pattern, the same on every machine (Fibonacci hashing, folded).
+fn scattered(number: usize) -> usize {
+    let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    ((mixed ^ mixed >> 29).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as usize
 }
 
 /// The cut before the first key of an interval.

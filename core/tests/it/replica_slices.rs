@@ -2,7 +2,8 @@
 use crate::one_member::OneMember;
 use detcd_core::{Input, Reply, SeededBugs, Span, Ticket};
 use detcd_proto::etcdserverpb::{
-    DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    Compare, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    TxnRequest, compare::TargetUnion,
 };
 
 const KEYS: usize = 200;
@@ -105,6 +106,32 @@ fn a_lease_survives_an_entry_that_takes_longer_than_its_ttl() {
     }
     one.turn(Vec::new());
     assert!(one.replica.update().view.leases.exists(OTHER));
+}
+
+#[test]
+fn a_transaction_that_reads_many_values_is_sliced() {
+    let mut one = filled();
+    let target_union = Some(TargetUnion::Value("v".into()));
+    let compare = vec![Compare { target: 3, key: "k1".into(), target_union, ..Default::default() }; 3];
+    one.begin([InternalRaftRequest {
+        txn: Some(TxnRequest { compare, ..Default::default() }),
+        ..Default::default()
+    }]);
+}
+
+#[test]
+fn a_renewal_that_waits_for_its_grant_does_not_wait_for_a_later_entry() {
+    let mut one = filled();
+    let grant =
+        InternalRaftRequest { lease_grant: Some(LeaseGrantRequest { id: 3, ttl: 5 }), ..Default::default() };
+    let first = DeleteRangeRequest { key: "k".into(), range_end: "k15".into(), prev_kv: false };
+    one.begin([InternalRaftRequest { delete_range: Some(first), ..Default::default() }, grant, delete_all()]);
+    assert_eq!(one.renew_now(3), None);
+    while !one.replies.iter().any(|reply| matches!(reply, Reply::KeepAlive(response) if response.ttl == 5)) {
+        assert!(one.replica.applied().0 < one.replica.status().commit);
+        one.turn(Vec::new());
+    }
+    assert!(one.replica.is_mid_entry());
 }
 
 #[test]

@@ -78,7 +78,12 @@ pub async fn serve(
             accepted = listener.accept() => accepted,
             () = stopping.cut() => return,
         };
-        let stream = match accepted {
+        // While the member starts, another thread polls this loop. Raft's sockets must not depend on a reactor.
+        let registered = accepted.and_then(|stream| {
+            let _consensus = threads.consensus.enter();
+            stream.detach()?.attach()
+        });
+        let stream = match registered {
             Ok(stream) => stream,
             Err(error) => {
                 // The process may be out of file descriptors, or the peer disconnected; the listener stays usable.

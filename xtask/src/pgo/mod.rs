@@ -200,10 +200,6 @@ impl Build<'_> {
         let name = self.program.name();
         let mut cargo = (self.cargo)(flags);
         cargo.args(["--package", self.program.package(), "--bin", name]);
-        // The profile guides inlining across crates only with this. Both builds need it: it changes the names of functions.
-        if self.program == Program::Etcd {
-            cargo.arg(r#"--config=profile.release.lto="thin""#);
-        }
         // With an explicit target, the flags do not apply to build scripts and macros.
         cargo.args(["--target", self.target, "--target-dir"]).arg(target_dir);
         if !Process::start(&mut cargo)?.wait(stop)?.success() {
