@@ -145,6 +145,15 @@ fn a_recording_from_before_checkpoints_awaited_bursts_is_read() {
     assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
 }
 
+/// Simulated members wrote them. That of layout 4 compacts, spills and writes checkpoints at the pace of its version; that of
+/// layout 5 has its pacing as inputs.
+#[test]
+fn recordings_with_background_work_are_read() {
+    for file in [&include_bytes!("layout-4.recording")[..], include_bytes!("layout-5.recording")] {
+        assert!(replayed(file).replica().update().view.keyspace.revision() > 1);
+    }
+}
+
 fn replayed(file: &[u8]) -> Replayer {
     let mut replayer = Replayer::open(&file.to_vec().into()).unwrap();
     let mut turns = 0;

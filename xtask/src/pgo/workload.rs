@@ -31,6 +31,7 @@ pub const SEEDS: &[(&str, &str, u32)] = &[
     ("replica", "values", 4),
     ("replica", "archive", 4),
     ("replica", "learners", 4),
+    ("replica", "heavy", 4),
 ];
 
 /// Runs the program at `path`, with its data and logs in `folder`.
