@@ -146,7 +146,9 @@ impl Cluster {
     /// While `held`, the machine does not start.
     pub fn hold(&self, slot: Slot, held: bool) {
         self.edit_machine(slot, |machine| machine.held = held);
-        self.handle.enter(|world| world.keep_down(slot, held));
+        // A machine that was never settled has no identity yet, and would found a cluster.
+        let stays_down = held || !self.machine(slot).used;
+        self.handle.enter(|world| world.keep_down(slot, stays_down));
     }
 
     /// The machine whose disk has all committed entries: the one that every other voter would elect. A machine whose
