@@ -17,6 +17,9 @@ use crate::{
 const LOG_SHARE: u64 = 4;
 /// The same during a burst of writes, with which a checkpoint would compete for the disk and the cores.
 const BURST_LOG_SHARE: u64 = 2;
+/// During a burst, a WAL of up to this many segments may also reach the checkpoint's whole size. etcd keeps five segments
+/// in any case, so a disk that was sized for etcd has that room.
+const BURST_SEGMENTS: u64 = 4;
 /// With this many spill files a checkpoint is due, which replaces them: each takes an mmap.
 const SPILLS: u32 = 64;
 /// An idle member spills its hot values once they are 1/`SPILL_SHARE` of `Config::cold_from_bytes`.
@@ -130,8 +133,10 @@ impl Pacer {
             self.log_burst.forget();
             return false;
         };
+        let log_max =
+            bytes.min(config.segment_bytes.saturating_mul(BURST_SEGMENTS)).max(bytes / BURST_LOG_SHARE);
         let is_urgent = bytes < config.limits.checkpoint_small_bytes as u64
-            || log_bytes >= bytes / BURST_LOG_SHARE
+            || log_bytes >= log_max
             || spills >= SPILLS
             || config.memory.is_some_and(|budget| entries > budget.checkpoint_entries);
         if is_urgent || log_bytes < bytes / LOG_SHARE {

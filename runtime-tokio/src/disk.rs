@@ -323,7 +323,9 @@ mod tests {
             assert_eq!(append(&mut file, 200).await, first);
             assert_eq!(append(&mut file, first - 300).await, first, "the reserve is used up");
             assert_eq!(append(&mut file, 100_000).await, first + 100_000, "a long append gets none");
-            assert!(append(&mut file, 1).await > first + 100_001);
+            let small = append(&mut file, 1).await;
+            assert_eq!(small, first + 100_001 + (64 << 10));
+            assert_eq!(append(&mut file, 64 << 10).await, small + (512 << 10), "batches get more");
 
             file.truncate(50).await.unwrap();
             assert_eq!(fs::read(&path).unwrap().len(), 50);

@@ -10,6 +10,7 @@ pub mod clock;
 pub mod codec;
 pub mod disk;
 pub mod forward_proxy;
+pub mod free_lists;
 pub mod grpc;
 mod handoff;
 pub mod http;

@@ -3,13 +3,13 @@ use detcd_runtime_tokio::{log, profile::Sampled};
 use std::process::ExitCode;
 
 #[cfg(not(feature = "mimalloc"))]
-use std::alloc::System as Allocator;
+#[global_allocator]
+static ALLOCATOR: Sampled<std::alloc::System> = Sampled(std::alloc::System);
 
 #[cfg(feature = "mimalloc")]
-use memory::Allocator;
-
 #[global_allocator]
-static ALLOCATOR: Sampled<Allocator> = Sampled(Allocator);
+static ALLOCATOR: Sampled<memory::FreeLists<memory::Allocator>> =
+    Sampled(memory::FreeLists(memory::Allocator));
 
 fn main() -> ExitCode {
     #[cfg(feature = "mimalloc")]
@@ -23,6 +23,7 @@ fn main() -> ExitCode {
 #[cfg(feature = "mimalloc")]
 #[allow(unsafe_code, reason = "allocators have no safe interface")]
 mod memory {
+    pub use detcd_runtime_tokio::free_lists::FreeLists;
     use detcd_runtime_tokio::threads;
     use mimalloc::MiMalloc;
     use std::{
@@ -91,8 +92,11 @@ mod memory {
     /// The allocator gives memory back only while it is in use: an idle member would keep all that a load, a start or a
     /// checkpoint needed.
     pub fn return_unused() {
-        // SAFETY: it may be called at any time from any thread.
-        threads::tidy_with(|| unsafe { mi_collect(false) });
+        threads::tidy_with(|| {
+            super::ALLOCATOR.0.reset();
+            // SAFETY: it may be called at any time from any thread.
+            unsafe { mi_collect(false) }
+        });
         let collect = || {
             thread::sleep(INTERVAL);
             // Huge pages speed up a start. Later the system would join pages into them, and fill the holes in between.

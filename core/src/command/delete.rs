@@ -23,16 +23,11 @@ pub fn apply(
     }
 }
 
-/// A delete that has begun. It needs no cursor: the keys that are left are those that the range still has.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deleting {
-    deleted: usize,
-}
-
+/// A paused delete needs no cursor: the keys that are left are those that the range still has.
 pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Poll<DeleteRangeResponse> {
-    let Slice { write, leases, reads, deleting, budget } = slice;
+    let Slice { write, leases, reads, deleted: paused, budget } = slice;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let Deleting { deleted: before } = deleting.take().unwrap_or_else(|| {
+    let before = paused.take().unwrap_or_else(|| {
         let keyspace = write.keyspace();
         reads.operation(|| match request.prev_kv {
             false => None,
@@ -43,7 +38,7 @@ pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Po
                 Some(Read::Range(Box::new((keyspace.clone(), previous))))
             }
         });
-        Deleting { deleted: 0 }
+        0
     });
     let max = (**budget).max(1);
     let records = write.delete_first(&range, max);
@@ -53,7 +48,7 @@ pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Po
     **budget = budget.saturating_sub(records.len().max(1));
     let deleted = before + records.len();
     if records.len() == max && !range.is_single() {
-        **deleting = Some(Deleting { deleted });
+        **paused = Some(deleted);
         return Poll::Pending;
     }
     Poll::Ready(DeleteRangeResponse {

@@ -30,14 +30,13 @@ impl Command {
     }
 }
 
-/// While a job is paused, the store has a part of its revision. Nothing else may write or show that store.
+/// While a job is paused, the store has a part of its revision. No other revision may begin, and no view may show
+/// that store. Compaction and relocation go on: they change no revision.
 #[derive(Clone, Debug)]
 pub struct Job {
     command: Command,
     txn: txn::Progress,
-    deleting: Option<delete::Deleting>,
-    /// The number of keys that a revocation has visited.
-    revoked: usize,
+    deleted: Option<usize>,
     changes: Vec<Change>,
     reads: Reads,
 }
@@ -47,15 +46,15 @@ pub(super) struct Slice<'a> {
     pub write: Write<'a>,
     pub leases: &'a mut lease::Table,
     pub reads: &'a mut Reads,
-    /// The delete that is paused.
-    pub deleting: &'a mut Option<delete::Deleting>,
+    /// The keys that a paused delete or revocation has visited in earlier slices.
+    pub deleted: &'a mut Option<usize>,
     /// Visits that are left. A visit is an operation, or a key that is compared or deleted.
     pub budget: &'a mut usize,
 }
 
 impl Job {
     pub fn new(command: Command, reads: Reads) -> Job {
-        Job { command, txn: txn::Progress::default(), deleting: None, revoked: 0, changes: Vec::new(), reads }
+        Job { command, txn: txn::Progress::default(), deleted: None, changes: Vec::new(), reads }
     }
 
     /// Runs until the job ends or `budget` is used. A job that fails has written nothing.
@@ -68,15 +67,15 @@ impl Job {
         if let Command::Txn(request) = &self.command {
             core::task::ready!(self.txn.plan(store, leases, request, budget))?;
         }
-        let Job { command, txn, deleting, revoked, changes, reads } = self;
-        let mut slice = Slice { write: store.resume(mem::take(changes)), leases, reads, deleting, budget };
+        let Job { command, txn, deleted, changes, reads } = self;
+        let mut slice = Slice { write: store.resume(mem::take(changes)), leases, reads, deleted, budget };
         let reply = match command {
             Command::Delete(request) => delete::execute(&mut slice, request).map(Reply::DeleteRange),
             Command::Txn(request) => txn.execute(&mut slice, request).map(|mut response| {
                 response.header = header(slice.write.revision());
                 Reply::Txn(response)
             }),
-            Command::Revoke(id) => revoke(&mut slice, *id, revoked),
+            Command::Revoke(id) => revoke(&mut slice, *id),
         };
         *changes = slice.write.finish();
         if reply.is_ready()
@@ -86,6 +85,19 @@ impl Job {
             changes.extend(changes.last().cloned());
         }
         reply.map(Ok)
+    }
+
+    /// Runs to the end. Returns the outcome and the visits that it took.
+    pub fn complete(
+        &mut self,
+        store: &mut Store,
+        leases: &mut lease::Table,
+    ) -> (Result<Reply, ClientError>, usize) {
+        let mut left = usize::MAX;
+        let Poll::Ready(outcome) = self.step(store, leases, &mut left) else {
+            unreachable!("the budget covers every key")
+        };
+        (outcome, usize::MAX - left)
     }
 
     /// The command, the changes and the deferred reads of a job that has ended.
@@ -100,9 +112,7 @@ impl Job {
         leases: &mut lease::Table,
     ) -> Result<(Reply, Vec<Change>), ClientError> {
         let mut job = Job::new(command, Reads::new(true));
-        let Poll::Ready(reply) = job.step(store, leases, &mut { usize::MAX }) else {
-            unreachable!("the budget covers every key")
-        };
+        let (reply, _) = job.complete(store, leases);
         let (_, changes, reads) = job.finish();
         Ok((reads.attach_to(reply?).complete(), changes))
     }
@@ -112,8 +122,9 @@ fn is_txn_of_several(command: &Command, changes: &[Change]) -> bool {
     matches!(command, Command::Txn(_)) && changes.len() > 1
 }
 
-/// Deletes all keys of the lease in one revision, then the lease. `visited` counts the keys of earlier slices.
-fn revoke(slice: &mut Slice<'_>, id: i64, visited: &mut usize) -> Poll<Reply> {
+/// Deletes all keys of the lease in one revision, then the lease.
+fn revoke(slice: &mut Slice<'_>, id: i64) -> Poll<Reply> {
+    let visited = slice.deleted.get_or_insert(0);
     let lease = slice.leases.get(id).expect("the lease stays until its keys are deleted");
     for key in lease.keys_from(*visited) {
         if *slice.budget == 0 {

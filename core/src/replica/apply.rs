@@ -16,7 +16,7 @@ use detcd_proto::{
 };
 
 /// Entries are taken from Raft in batches of this many bytes for each visit that is left, so that few are put back.
-const BYTES_PER_VISIT: usize = 128;
+const ENTRY_BYTES_PER_VISIT: usize = 128;
 
 impl Replica {
     /// Applies committed entries, as far as one turn may. Returns whether the limit on visits has ended that.
@@ -30,7 +30,7 @@ impl Replica {
         }
         while !self.is_halted && self.paused_entry.is_none() && budget.left() > 0 && bytes_left > 0 {
             let entries =
-                self.raft.take_committed(bytes_left.min(budget.left().saturating_mul(BYTES_PER_VISIT)));
+                self.raft.take_committed(bytes_left.min(budget.left().saturating_mul(ENTRY_BYTES_PER_VISIT)));
             if entries.is_empty() {
                 break;
             }

@@ -331,7 +331,7 @@ impl Replica {
         !self.persist.is_idle()
             && !self.is_disk_full
             && self.raft.is_leader()
-            && self.state.members.shared().len() == 1
+            && self.state.members.iter().nth(1).is_none()
     }
 
     /// Whether an entry is partly applied. Such a replica cannot be saved.

@@ -121,11 +121,8 @@ impl State {
             let before = (self.store.keyspace().clone(), self.leases.clone());
             return self.resume(Box::new(Paused { running, before }), changes, budget);
         }
-        let mut left = usize::MAX;
-        let Poll::Ready(outcome) = running.job.step(&mut self.store, &mut self.leases, &mut left) else {
-            unreachable!("the budget covers every key")
-        };
-        budget.spend(usize::MAX - left);
+        let (outcome, visits) = running.job.complete(&mut self.store, &mut self.leases);
+        budget.spend(visits);
         Some(self.end_job(running, outcome, changes))
     }
 

@@ -212,11 +212,11 @@ fn a_large_checkpoint_waits_for_a_log_in_proportion() {
 }
 
 #[test]
-fn a_burst_of_writes_delays_a_large_checkpoint_until_the_log_has_half_its_size() {
-    let megabytes_until_checkpoint = |pause: Span| {
+fn a_burst_of_writes_delays_a_large_checkpoint_for_a_bounded_amount_of_log() {
+    let megabytes_until_checkpoint = |megabytes: u64, pause: Span| {
         let mut alone = Alone::new(10, 0);
         alone.put(20, 10);
-        alone.done(16_000_000);
+        alone.done(megabytes * 1_000_000);
         let mut puts = 0;
         while alone.asked.is_empty() {
             alone.put(1, 100_000);
@@ -225,8 +225,10 @@ fn a_burst_of_writes_delays_a_large_checkpoint_until_the_log_has_half_its_size()
         }
         puts / 10
     };
-    assert_eq!(megabytes_until_checkpoint(Span::millis(500)), 8);
-    assert_eq!(megabytes_until_checkpoint(Span::secs(3)), 4, "slow writes are no burst");
+    assert_eq!(megabytes_until_checkpoint(16, Span::millis(100)), 16);
+    assert_eq!(megabytes_until_checkpoint(300, Span::millis(1)), 256, "four segments");
+    assert_eq!(megabytes_until_checkpoint(540, Span::millis(1)), 270, "half of the checkpoint");
+    assert_eq!(megabytes_until_checkpoint(16, Span::secs(3)), 4, "slow writes are no burst");
 }
 
 #[test]

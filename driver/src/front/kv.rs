@@ -142,7 +142,9 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.check_quota(quota::put_cost(&request)).await?;
         check::put(&request)?;
-        answer!(self.propose(InternalRaftRequest { put: Some(request), ..Default::default() }).await, Put)
+        // A separate statement, or the future would keep room for the unused default fields.
+        let request = InternalRaftRequest { put: Some(request), ..Default::default() };
+        answer!(self.propose(request).await, Put)
     }
 
     pub async fn delete_range(
@@ -166,7 +168,8 @@ impl<R: Runtime> Node<R> {
             // The box keeps the future of a write small.
             return Box::pin(self.read_txn(request)).await;
         }
-        answer!(self.propose(InternalRaftRequest { txn: Some(request), ..Default::default() }).await, Txn)
+        let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
+        answer!(self.propose(request).await, Txn)
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {

@@ -9,10 +9,12 @@ use std::{
 };
 
 /// Longer appends use an existing reserve, but get no new one: it would hold few of them, and its zeros cost writes too.
-const SHORT_BYTES_MAX: usize = 24 * 1024;
-
-/// A sync of this many bytes takes hardly longer than one of a single record.
-static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
+const SHORT_BYTES_MAX: usize = 64 << 10;
+/// A reserve holds this many appends like the one that exhausted the last reserve, within the two bounds below.
+const APPENDS: usize = 32;
+/// A sync of this many bytes takes hardly longer than the sync of a single record.
+const RESERVE_BYTES_MIN: usize = 64 << 10;
+static ZEROS: [u8; 512 << 10] = [0; 512 << 10];
 
 /// The reserve of one file.
 #[derive(Debug)]
@@ -45,8 +47,9 @@ impl Reserve {
         self.left = left.saturating_sub(bytes.len() as u64);
         if self.is_wanted && self.left == 0 && bytes.len() <= SHORT_BYTES_MAX {
             let end = file.stream_position()?;
-            match file.write_all_at(&ZEROS, end) {
-                Ok(()) => self.left = ZEROS.len() as u64,
+            let len = (APPENDS * bytes.len()).clamp(RESERVE_BYTES_MIN, ZEROS.len());
+            match file.write_all_at(&ZEROS[..len], end) {
+                Ok(()) => self.left = len as u64,
                 // A disk without room for a reserve can still have room for records.
                 Err(_) => file.set_len(end)?,
             }

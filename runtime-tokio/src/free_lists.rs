@@ -1,0 +1,243 @@
+//! Per-thread free lists in front of the allocator, so that the block that was freed last is used first.
+//!
+//! mimalloc hands out all other free blocks of a page before it reuses one, and returns a block to the thread that
+//! allocated it. So most allocations of a request miss the CPU cache. A block that was just freed is still cached.
+#![allow(unsafe_code, reason = "allocators have no safe interface")]
+use std::{
+    alloc::{GlobalAlloc, Layout},
+    cell::Cell,
+    ptr,
+};
+
+/// Sizes are rounded up to a multiple of this, as the allocator does anyway.
+const STEP: usize = 16;
+const BLOCK_BYTES_MAX: usize = 1024;
+/// The capacity of one list. It holds the tree nodes that a batch of puts replaces. A thread keeps at most 4 MiB.
+const LIST_BYTES: usize = 64 << 10;
+/// The alignment of all blocks in the lists.
+const ALIGNMENT: usize = 8;
+
+/// A stack of blocks of one size. The first word of each block points to the next.
+struct List {
+    top: Cell<*mut u8>,
+    /// Bytes that the list may still take. Zero on a thread that has not called [`FreeLists::reset`].
+    room: Cell<usize>,
+}
+
+/// Empties the lists when its thread exits.
+struct Owner(Cell<Option<&'static dyn GlobalAlloc>>);
+
+thread_local! {
+    // Without a destructor, so that it can be used while the thread exits.
+    static LISTS: [List; BLOCK_BYTES_MAX / STEP] =
+        const { [const { List { top: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; _] };
+    static OWNER: Owner = const { Owner(Cell::new(None)) };
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.get().inspect(|allocator| empty(*allocator, 0));
+    }
+}
+
+/// An allocator with free lists. A program has only one: the lists of a thread are not kept apart by allocator.
+pub struct FreeLists<A>(pub A);
+
+impl<A: GlobalAlloc> FreeLists<A> {
+    /// Returns this thread's blocks to the allocator. A thread uses its lists from the first call on, and repeats the call
+    /// so that an idle thread keeps nothing.
+    pub fn reset(&'static self) {
+        OWNER.with(|owner| owner.0.set(Some(&self.0)));
+        empty(&self.0, LIST_BYTES);
+    }
+}
+
+fn empty(allocator: &dyn GlobalAlloc, room: usize) {
+    for size in (STEP..=BLOCK_BYTES_MAX).step_by(STEP) {
+        let layout = Layout::from_size_align(size, ALIGNMENT).expect("the size is small");
+        while let Some(block) = with_list(size, |list| list.pop(size)) {
+            // SAFETY: a block in a list is unused, and was allocated with this layout.
+            unsafe { allocator.dealloc(block, layout) };
+        }
+        with_list(size, |list| list.room.set(room));
+    }
+}
+
+#[inline]
+fn with_list<T>(size: usize, action: impl FnOnce(&List) -> T) -> T {
+    LISTS.with(|lists| action(&lists[size / STEP - 1]))
+}
+
+/// The layout of the block for an allocation; `None` if no list takes it.
+#[inline]
+fn block_for(layout: Layout) -> Option<Layout> {
+    let is_small = (1..=BLOCK_BYTES_MAX).contains(&layout.size()) && layout.align() <= ALIGNMENT;
+    is_small.then(|| Layout::from_size_align(layout.size().next_multiple_of(STEP), ALIGNMENT).ok())?
+}
+
+impl List {
+    #[inline]
+    fn pop(&self, size: usize) -> Option<*mut u8> {
+        let block = Some(self.top.get()).filter(|block| !block.is_null())?;
+        // SAFETY: `push` has written this word, and the list owns the block.
+        self.top.set(unsafe { block.cast::<*mut u8>().read() });
+        self.room.set(self.room.get() + size);
+        Some(block)
+    }
+
+    /// False if the list is full.
+    ///
+    /// # Safety
+    /// `block` is unused, and was allocated with this list's `size` and [`ALIGNMENT`].
+    #[inline]
+    unsafe fn push(&self, block: *mut u8, size: usize) -> bool {
+        let Some(room) = self.room.get().checked_sub(size) else { return false };
+        // SAFETY: the block has room for a pointer, and is aligned for it.
+        unsafe { block.cast::<*mut u8>().write(self.top.replace(block)) };
+        self.room.set(room);
+        true
+    }
+}
+
+// SAFETY: the inner allocator sees the same layout in every call for a block, which is at least as large and as aligned
+// as the caller's. A block is in at most one list, and only between its `dealloc` and its next `alloc`.
+unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let block = block_for(layout);
+        let reused = block.and_then(|block| with_list(block.size(), |list| list.pop(block.size())));
+        // SAFETY: see above.
+        reused.unwrap_or_else(|| unsafe { self.0.alloc(block.unwrap_or(layout)) })
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: see above.
+        unsafe { self.0.alloc_zeroed(block_for(layout).unwrap_or(layout)) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        let block = block_for(layout);
+        // SAFETY: the caller gives the block up, and it was allocated with this layout.
+        let keep = |block: Layout| with_list(block.size(), |list| unsafe { list.push(memory, block.size()) });
+        if !block.is_some_and(keep) {
+            // SAFETY: see above.
+            unsafe { self.0.dealloc(memory, block.unwrap_or(layout)) }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller guarantees that the new size is valid with this alignment.
+        let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+        match (block_for(layout), block_for(new)) {
+            // SAFETY: see above.
+            (None, None) => unsafe { self.0.realloc(memory, layout, size) },
+            (old, new) if old == new => memory,
+            // SAFETY: two live blocks do not overlap, and both have at least the bytes that are copied.
+            _ => unsafe {
+                let moved = self.alloc(new);
+                if !moved.is_null() {
+                    ptr::copy_nonoverlapping(memory, moved, layout.size().min(size));
+                    self.dealloc(memory, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_core::Rng;
+    use std::{alloc::System, collections::BTreeMap, slice, sync::Mutex, thread};
+
+    /// Knows the layout of each block that it has handed out.
+    struct Strict(Mutex<BTreeMap<usize, Layout>>);
+
+    // SAFETY: it passes all calls on.
+    unsafe impl GlobalAlloc for Strict {
+        unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+            // SAFETY: see above.
+            let block = unsafe { System.alloc(layout) };
+            self.0.lock().unwrap().insert(block.addr(), layout);
+            block
+        }
+
+        unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+            assert_eq!(self.0.lock().unwrap().remove(&block.addr()), Some(layout));
+            // SAFETY: see above.
+            unsafe { System.dealloc(block, layout) }
+        }
+    }
+
+    fn blocks(lists: &FreeLists<Strict>) -> usize {
+        lists.0.0.lock().unwrap().len()
+    }
+
+    #[test]
+    fn a_list_is_a_bounded_stack_that_only_a_registered_thread_uses() {
+        static LISTS: FreeLists<Strict> = FreeLists(Strict(Mutex::new(BTreeMap::new())));
+        let layout = Layout::new::<[u8; 1020]>();
+        // SAFETY: each block is freed once, with its layout.
+        let churn = move || unsafe {
+            let all: Vec<_> = (0..1000).map(|_| LISTS.alloc(layout)).collect();
+            all.iter().for_each(|block| LISTS.dealloc(*block, layout));
+            all
+        };
+        let run = move || {
+            churn();
+            assert_eq!(blocks(&LISTS), 0);
+            LISTS.reset();
+            let (first, second) = (churn(), churn());
+            assert_eq!(blocks(&LISTS), 64);
+            assert!(first[..64].iter().rev().eq(&second[..64]));
+            LISTS.reset();
+            assert_eq!(blocks(&LISTS), 0);
+            churn();
+        };
+        thread::spawn(run).join().unwrap();
+        assert_eq!(blocks(&LISTS), 0, "the thread's exit frees its lists");
+    }
+
+    #[test]
+    fn random_calls_keep_contents_and_layouts() {
+        static LISTS: FreeLists<Strict> = FreeLists(Strict(Mutex::new(BTreeMap::new())));
+        LISTS.reset();
+        let (mut rng, mut live) = (Rng::from_seed(1), Vec::<(*mut u8, Layout, u8)>::new());
+        for step in 0..20_000 {
+            let size = 1 + rng.below(if step % 2 == 0 { 40 } else { 1200 }) as usize;
+            let mut layout = Layout::from_size_align(size, 1 << rng.below(6)).unwrap();
+            let old = (rng.below(200) < live.len() as u64).then(|| live.swap_remove(step % live.len()));
+            // SAFETY: each block is used within its layout, and only while it is allocated.
+            unsafe {
+                let holds =
+                    |block, len, byte| slice::from_raw_parts::<u8>(block, len).iter().all(|at| *at == byte);
+                let block = match (old, rng.below(3)) {
+                    (Some((block, was, byte)), 0) => {
+                        layout = Layout::from_size_align(size, was.align()).unwrap();
+                        let block = LISTS.realloc(block, was, size);
+                        assert!(holds(block, size.min(was.size()), byte));
+                        block
+                    }
+                    (Some((block, was, byte)), _) => {
+                        assert!(holds(block, was.size(), byte));
+                        LISTS.dealloc(block, was);
+                        continue;
+                    }
+                    (None, 0) => {
+                        Some(LISTS.alloc_zeroed(layout)).filter(|block| holds(*block, size, 0)).unwrap()
+                    }
+                    (None, _) => LISTS.alloc(layout),
+                };
+                assert_eq!(block.addr() % layout.align(), 0);
+                block.write_bytes(step as u8, size);
+                live.push((block, layout, step as u8));
+            }
+        }
+        LISTS.reset();
+        assert_eq!(blocks(&LISTS), live.len());
+    }
+}
