@@ -305,6 +305,12 @@ bugs! {
         "each renewal of a keep-alive stream waits for the response to the previous renewal";
     RenewalWaitsForOldLeader = "renewal_waits_for_old_leader", "own", "":
         "a forwarded renewal keeps waiting for a leader that has been replaced";
+    EmptyMemberVotes = "empty_member_votes", "own", "":
+        "a member that has lost its data directory takes part in Raft under its old ID";
+    FollowersStayStrangers = "followers_stay_strangers", "own", "":
+        "a follower knows only its leader's incarnation, and accepts a second history from another member";
+    StaleBackendStays = "stale_backend_stays", "own", "":
+        "member/snap/db keeps an old state while the member takes writes";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -2,7 +2,10 @@
 //!
 //! A checkpoint has three files: the image, its checksums, and etcd's small `.snap` file with the log position and the
 //! members. Each is written under a temporary name, synced and renamed.
+use crate::{Disk, File};
+use bytes::Bytes;
 use detcd_core::checkpoint::snap;
+use std::io;
 
 pub use snap::FOLDER;
 
@@ -36,6 +39,10 @@ pub fn backend() -> String {
     format!("{FOLDER}/{}", snap::BACKEND)
 }
 
+pub fn backend_sums() -> String {
+    format!("{FOLDER}/{}", snap::BACKEND_SUMS)
+}
+
 pub fn sums(index: u64) -> String {
     format!("{FOLDER}/{}", snap::sums_name(index))
 }
@@ -56,6 +63,18 @@ pub fn spill() -> String {
 
 pub fn broken(path: &str) -> String {
     format!("{path}{}", snap::BROKEN)
+}
+
+/// Replaces a small file atomically. Its name is durable only after `sync_dir`.
+pub async fn save(disk: &impl Disk, path: &str, bytes: Bytes) -> io::Result<()> {
+    let mut file = disk.open(&draft(path)).await?;
+    file.truncate(0).await?;
+    if !bytes.is_empty() {
+        file.append(bytes).await?;
+    }
+    file.sync().await?;
+    drop(file);
+    disk.rename(&draft(path), path).await
 }
 
 #[cfg(test)]

@@ -246,7 +246,9 @@ fn measure<R: Runtime>(
 
 fn peers<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Vec<MemberId> {
     let me = node.config().me.id;
-    update.view.members.iter().map(|member| member.id).filter(|id| *id != me).collect()
+    // A member with another history is not corrupt, and may have the only copy of the old data.
+    let is_compared = |id: &MemberId| *id != me && !node.0.incarnations.has_conflict(*id);
+    update.view.members.iter().map(|member| member.id).filter(is_compared).collect()
 }
 
 /// Raises an alarm for each member that differs, or for member 0 if no majority agrees.
@@ -279,12 +281,13 @@ async fn raise<R: Runtime>(node: &Node<R>, finding: Finding) {
 fn advice(id: MemberId, url: &str) -> String {
     if id.0 == 0 {
         return "No majority agrees, so the correct member is unknown: compare all with `etcdctl endpoint \
-                hashkv --cluster`, keep the one you trust and replace the others with `etcdctl member replace`, then \
+                hashkv --cluster`, keep the one you trust, move the data directories of the others aside and replace them with \
+                `etcdctl member replace`, then \
                 `etcdctl alarm disarm`"
             .to_string();
     }
     format!(
-        "Stop it, remove its data directory, and let it join again: `etcdctl member replace {id} {url} --remove-first` says \
+        "Stop it, move its data directory aside, and let it join again: `etcdctl member replace {id} {url} --remove-first` says \
          how; then `etcdctl alarm disarm`"
     )
 }

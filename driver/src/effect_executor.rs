@@ -4,6 +4,7 @@ use crate::{
     archiver::Feeder,
     checkpoint_writer::Order,
     credentials::Credentials,
+    incarnations::Incarnations,
     latch::Latch,
     latest_state::LatestState,
     log_writer::Write,
@@ -15,7 +16,10 @@ use crate::{
     telemetry::{self, LastTurn},
     watch_hubs::WatchHubs,
 };
-use detcd_core::{ClientError, Effect, MemberId, Moment, Note, Span, store::Keyspace};
+use detcd_core::{
+    ClientError, Effect, MemberId, Moment, Note, Span, View, checkpoint::LogPosition,
+    raft::UNSENT_ACKNOWLEDGED, store::Keyspace,
+};
 use std::{sync::Arc, task::Waker};
 
 pub struct EffectExecutor<R: Runtime> {
@@ -27,6 +31,9 @@ pub struct EffectExecutor<R: Runtime> {
     /// Snapshots to send to peers.
     pub outgoing: Mailbox<Outgoing>,
     pub decisions: Mailbox<Decision>,
+    /// Gets the state when the member has taken its last turn.
+    pub final_state: Mailbox<(View, LogPosition)>,
+    pub incarnations: Arc<Incarnations<R>>,
     pub latest_state: LatestState,
     pub watch_hubs: WatchHubs,
     pub pending: PendingRequests,
@@ -73,7 +80,7 @@ impl<R: Runtime> EffectExecutor<R> {
             Effect::DropCheckpoint { draft } => {
                 self.decisions.push_completion(Decision::Discard { number: draft })
             }
-            Effect::Send { to: _, message } => self.rt.net().send(message),
+            Effect::Send { to: _, message } => self.incarnations.send(message),
             Effect::Tokens(change) => self.credentials.apply(change, self.rt.now()),
             Effect::Publish(update) => {
                 let raft_status = update.raft_status;
@@ -106,6 +113,9 @@ impl<R: Runtime> EffectExecutor<R> {
                 let rt = self.rt.clone();
                 self.rt.spawn("halt", async move { rt.halt(Fault(why)).await });
             }
+            Effect::Note(Note::MessageRefused { from, reason: UNSENT_ACKNOWLEDGED }) => {
+                self.incarnations.found_ahead(from);
+            }
             Effect::Note(note) => {
                 telemetry::log_note(&self.rt, &self.meters, &note);
                 if let Note::LeaderChanged { leader: Some(leader), term } = &note {
@@ -135,7 +145,9 @@ impl<R: Runtime> EffectExecutor<R> {
     }
 
     /// Ends the waiting requests, and lets the writers finish the work they have.
-    pub fn stop(self) {
+    pub fn stop(self, final_state: Option<(View, LogPosition)>) {
+        final_state.into_iter().for_each(|state| self.final_state.push_completion(state));
+        self.final_state.close();
         self.pending.stop(&ClientError::Timeout);
         self.watch_hubs.stop();
         self.log.close();

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod archiver;
+mod backend_file;
 mod checkpoint_files;
 mod checkpoint_writer;
 #[cfg(feature = "conformance")]
@@ -19,6 +20,7 @@ mod damage;
 mod effect_executor;
 mod front;
 mod image;
+mod incarnations;
 mod latch;
 mod latest_state;
 mod leadership;
@@ -60,6 +62,7 @@ pub use front::{
     renewals::{KeepAliveReplies, KeepAliveRequests},
     watch::{WatchReplies, WatchRequests},
 };
+pub use incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 pub use log_writer::DISK_FULL;
 pub use milestones::Milestone;
 pub use node::{Loads, Node, start, start_polled, start_polled_with, start_with};

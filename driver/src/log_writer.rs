@@ -57,7 +57,7 @@ impl From<io::Error> for Failed {
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -132,7 +132,13 @@ impl<R: Runtime> LogWriter<R> {
                 *length += write.bytes.len() as u64;
                 meters.wal_fsync.observe(rt.now() - written);
             }
-            _ => *open = Some(self.begin(write).await?),
+            _ => {
+                // This fails if the data directory has gone. A new segment would create an empty one.
+                if let Some(full) = open {
+                    full.file.sync().await?;
+                }
+                *open = Some(self.begin(write).await?);
+            }
         }
         Ok(())
     }

@@ -2,11 +2,13 @@
 use crate::{
     Fault, Level, Runtime, Step,
     archiver::{self, Archiver, Feeder},
+    backend_file,
     checkpoint_writer::{self, CheckpointWriter},
     corruption,
     credentials::{Authentication, Caller, Credentials},
     effect_executor::EffectExecutor,
     front::{renewal_dispatch, renewals::Renewals},
+    incarnations::{self, Incarnations, Known},
     latch::Latch,
     latest_state::LatestState,
     log_writer::{self, LogWriter},
@@ -29,7 +31,8 @@ use crate::{
 };
 use detcd_core::{
     ClientError, Config, Effect, Effects, Input, Line, MemberId, Moment, Order, Outcome, Replica, Reply, Rng,
-    SeededBug, Span, StateUpdate, auth::Principal, saved::Sizes, state::tally, watch::HubConfig,
+    SeededBug, Span, StateUpdate, View, auth::Principal, checkpoint::LogPosition, saved::Sizes, state::tally,
+    watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::sync::{Arc, atomic::AtomicU64};
@@ -49,7 +52,9 @@ pub(crate) struct Inner<R: Runtime> {
     pub watch_hubs: WatchHubs,
     pub meters: Arc<Meters>,
     pub credentials: Arc<Credentials>,
+    pub incarnations: Arc<Incarnations<R>>,
     inbox: Mailbox<Input>,
+    final_state: Mailbox<(View, LogPosition)>,
     pub stopping: Latch,
     stopped: Latch,
     expelled: Latch,
@@ -99,7 +104,10 @@ pub async fn start_with<R: Runtime>(
     for hub in hubs {
         rt.spawn("watch-hub", watch_hubs::run(hub));
     }
-    rt.spawn_consensus("peers", peers::listen(rt.clone(), node.0.inbox.clone(), node.0.stopping.clone()));
+    rt.spawn_consensus(
+        "peers",
+        peers::listen(rt.clone(), node.0.incarnations.clone(), node.0.stopping.clone()),
+    );
     if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
         rt.spawn("turns", turn::run(turns));
     } else {
@@ -120,7 +128,7 @@ pub async fn start_polled_with<R: Runtime>(
     authentication: Authentication,
 ) -> Result<(Node<R>, PolledNode<R>), Fault> {
     let (node, turns, hubs) = assemble(&rt, config, authentication).await?;
-    let polled = PolledNode::new(rt, node.0.inbox.clone(), turns, hubs);
+    let polled = PolledNode::new(rt, node.0.incarnations.clone(), turns, hubs);
     Ok((node, polled))
 }
 
@@ -150,6 +158,8 @@ async fn assemble<R: Runtime>(
         }
         None => (None, None),
     };
+    let log = recovered.as_ref().map(|recovered| &recovered.log);
+    let known = (Known::open(rt, config.me.id, log).await?, incarnations::is_blank(log));
     let mut effects = Effects::default();
     let spills = SpillWriter {
         rt: rt.clone(),
@@ -197,11 +207,17 @@ async fn assemble<R: Runtime>(
     let rng = &mut Rng::from_seed(rt.entropy());
     let (watch_hubs, hubs) = WatchHubs::new(rt, &first, hub_config, replies_max, &meters, rng);
     let inbox = Mailbox::bounded(limits.inbox);
+    let latest_state = LatestState::new(first);
+    let incarnations =
+        Arc::new(Incarnations::new(rt.clone(), config.clone(), known, latest_state.clone(), inbox.clone()));
+    rt.spawn_pinned("incarnations", incarnations.clone().keep_saved(stopping.clone()));
     let inner = Arc::new(Inner {
         rt: rt.clone(),
         config,
         pending: PendingRequests::new(inbox.clone(), R::wake_after_batch),
-        latest_state: LatestState::new(first),
+        latest_state,
+        incarnations,
+        final_state: Mailbox::bounded(1),
         watch_hubs,
         meters: meters.clone(),
         credentials: Arc::new(Credentials::new(authentication)),
@@ -227,6 +243,8 @@ async fn assemble<R: Runtime>(
         spills: Mailbox::bounded(1),
         outgoing: Mailbox::bounded(1),
         decisions: Mailbox::bounded(1),
+        final_state: node.0.final_state.clone(),
+        incarnations: node.0.incarnations.clone(),
         latest_state: node.0.latest_state.clone(),
         watch_hubs: node.0.watch_hubs.clone(),
         pending: node.0.pending.clone(),
@@ -397,7 +415,7 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Refuses new requests, answers those that wait, transfers leadership if this member leads, and returns when the last
-    /// write is durable.
+    /// write is durable and `member/snap/db` has the state.
     ///
     /// A request that gets no answer within the request timeout ends with an error that leaves its outcome open.
     pub async fn stop(&self) {
@@ -418,6 +436,11 @@ impl<R: Runtime> Node<R> {
         self.0.stopping.open();
         self.0.inbox.close();
         self.0.stopped.wait().await;
+        let mut states = Vec::new();
+        self.0.final_state.recv_batch(&mut states, 1).await;
+        if let Some((view, position)) = states.pop() {
+            backend_file::write_at_stop(rt, &self.0.config, view, position).await;
+        }
     }
 
     async fn transfer_leadership_at_stop(&self) {

@@ -1,10 +1,11 @@
 //! Turns arrivals from peers into inputs for the core.
-use crate::{Arrival, Net, Runtime, latch::Latch, mailbox::Mailbox};
+use crate::{Arrival, Net, Runtime, incarnations::Incarnations, latch::Latch, mailbox::Mailbox};
 use detcd_core::{Input, MemberId};
+use std::sync::Arc;
 
-pub async fn listen<R: Runtime>(rt: R, inbox: Mailbox<Input>, stopping: Latch) {
+pub async fn listen<R: Runtime>(rt: R, incarnations: Arc<Incarnations<R>>, stopping: Latch) {
     while let Some(arrival) = stopping.or_open(rt.net().recv()).await {
-        deliver(&inbox, arrival);
+        incarnations.receive(arrival);
     }
 }
 

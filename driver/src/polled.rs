@@ -1,13 +1,16 @@
 //! A member that runs no loops of its own: its host calls it when an input has arrived or a deadline has passed. For
 //! hosts that have one event queue for everything, such as a simulator. Turns, watch hubs and effects are those of a
 //! normal member.
-use crate::{Arrival, Runtime, mailbox::Mailbox, peers, turn::Turns, watch_hubs::HubTurns};
-use detcd_core::{Input, Moment};
-use std::task::{Context, Poll};
+use crate::{Arrival, Runtime, incarnations::Incarnations, turn::Turns, watch_hubs::HubTurns};
+use detcd_core::Moment;
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 pub struct PolledNode<R: Runtime> {
     rt: R,
-    inbox: Mailbox<Input>,
+    incarnations: Arc<Incarnations<R>>,
     /// The member's loop; `None` after the member has stopped.
     turns: Option<Turns<R>>,
     hubs: Vec<HubTurns<R>>,
@@ -16,15 +19,15 @@ pub struct PolledNode<R: Runtime> {
 impl<R: Runtime> PolledNode<R> {
     pub(crate) fn new(
         rt: R,
-        inbox: Mailbox<Input>,
+        incarnations: Arc<Incarnations<R>>,
         turns: Turns<R>,
         hubs: Vec<HubTurns<R>>,
     ) -> PolledNode<R> {
-        PolledNode { rt, inbox, turns: Some(turns), hubs }
+        PolledNode { rt, incarnations, turns: Some(turns), hubs }
     }
 
     pub fn arrive(&self, arrival: Arrival) {
-        peers::deliver(&self.inbox, arrival);
+        self.incarnations.receive(arrival);
     }
 
     /// Runs all due turns of the core and the watch hubs. Returns the next deadline, or None when the member has

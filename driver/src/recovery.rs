@@ -4,10 +4,11 @@
 //! was wrong.
 use crate::{
     Disk, Fault, File, Level, Runtime,
+    backend_file::{self, Fate},
     checkpoint_files::{self as files, FileKind},
     damage,
     image::{Image, Unusable},
-    log_writer::{FOLDER, OpenSegment, path},
+    log_writer::{self, FOLDER, OpenSegment, path},
 };
 use bytes::Bytes;
 use detcd_core::{
@@ -15,10 +16,10 @@ use detcd_core::{
     checkpoint::{
         Loaded, Sums,
         choose::{Backend, Candidate, Choice, Folder, ReadError, choose, lost_tail},
-        snap,
+        members_in_log, snap,
     },
     replica::{Recovered, Restored},
-    wal::{self, Reader, Replayed, SegmentName, contiguous_segments},
+    wal::{self, Reader, Replayed, SegmentName, Start, contiguous_segments},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -137,9 +138,11 @@ async fn load_checkpoint<R: Runtime>(
     let names = rt.disk().list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
     let mut parts: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     let mut folder = Folder::default();
-    if has_backend(rt.disk(), &names).await? {
+    let backend = BackendFile::read(rt.disk(), &names).await?;
+    if backend.is_some_and(|backend| !backend.is_stop_copy) {
         folder.backend = Backend::Unread;
     }
+    let has_backend_sums = names.iter().any(|name| name == snap::BACKEND_SUMS);
     for name in names {
         let path = format!("{}/{name}", files::FOLDER);
         match FileKind::parse(&name) {
@@ -224,6 +227,39 @@ async fn load_checkpoint<R: Runtime>(
     if let Some(index) = lost_tail(&folder, log) {
         return Err(damage::of_lost_tail(log, index));
     }
+    let started = restored.as_ref().map_or(0, |restored| restored.log_position.index);
+    let reached = started.max(log.last_index());
+    // A stop copy has only entries that were durable in the WAL.
+    if let Some(BackendFile { is_stop_copy: true, held: Some(held) }) = backend
+        && held.index > reached
+    {
+        if config.force_new_cluster || members_in_log(log) == [config.me.id] {
+            return Err(damage::of_lost_tail(log, held.index));
+        }
+        log.forgotten = log.forgotten.max(held.index);
+    }
+    let fate = backend.map(|backend| {
+        let has_image = |index| {
+            let is_refused = matches!(folder.read.get(&index), Some(Err(_)));
+            folder.images.get(&index) == Some(&true) && !is_refused
+        };
+        let is_needed = |held: &Start| {
+            !backend.is_stop_copy
+                && log.starts().any(|start| start == *held)
+                && log.check(*held).is_ok()
+                && !has_image(held.index)
+                && folder.images.range(held.index + 1..).filter(|(index, _)| has_image(**index)).count() < 2
+                && !matches!(folder.read_from_backend.get(&held.index), Some(Err(ReadError::Damaged(_))))
+        };
+        match backend.held {
+            _ if folder.read_from_backend.get(&started) == Some(&Ok(())) => Fate::Checkpoint(started),
+            Some(held) if held.index > 0 && is_needed(&held) => Fate::Checkpoint(held.index),
+            Some(held) if !is_lost && held.index <= if backend.is_stop_copy { reached } else { started } => {
+                Fate::Discard
+            }
+            _ => Fate::Aside,
+        }
+    });
     // Damaged files are kept for inspection. A checkpoint without a mark was being written, or removed.
     for (index, paths) in parts {
         for path in paths {
@@ -239,7 +275,43 @@ async fn load_checkpoint<R: Runtime>(
     if is_lost {
         log.forget_entries();
     }
+    let emptied = match fate.filter(|_| !config.bugs.has(SeededBug::StaleBackendStays)) {
+        Some(fate) => backend_file::empty(rt.disk(), fate).await,
+        None => Ok(()),
+    };
+    match emptied {
+        Ok(()) if has_backend_sums && !config.bugs.has(SeededBug::StaleBackendStays) => {
+            remove(rt, &files::backend_sums()).await?;
+        }
+        Ok(()) => {}
+        // A full disk must not keep the member from starting.
+        Err(error) if log_writer::is_full(&error) => {
+            let line = Line::new("member/snap/db keeps an old state until the next start; do not copy it");
+            rt.log(Level::Error, line.text("error", error));
+        }
+        Err(error) => return Err(fault("emptying", &files::backend())(error)),
+    }
     Ok(restored)
+}
+
+/// A `db` that is not empty.
+#[derive(Clone, Copy)]
+struct BackendFile {
+    is_stop_copy: bool,
+    /// The last entry of its state; `None` if it is damaged.
+    held: Option<Start>,
+}
+
+impl BackendFile {
+    async fn read(disk: &impl Disk, names: &[String]) -> Result<Option<BackendFile>, Fault> {
+        if !has_backend(disk, names).await? {
+            return Ok(None);
+        }
+        let name = files::backend();
+        let is_stop_copy = backend_file::is_stop_copy(disk, names).await.map_err(fault("reading", &name))?;
+        let held = backend_file::locate(disk).await.map_err(fault("reading", &name))?;
+        Ok(Some(BackendFile { is_stop_copy, held }))
+    }
 }
 
 fn image_path(candidate: Candidate) -> String {
@@ -292,7 +364,7 @@ async fn load<R: Runtime>(
             log_position.index, log_position.term
         )));
     }
-    if is_backend {
+    if is_backend || start.term == wal::FOUNDING_TERM {
         // etcd's restore leaves the voters of the old cluster in the file; the log's mark has the new ones.
         let mark =
             log.snapshots.iter().rev().find(|mark| (mark.index, mark.term) == (start.index, start.term));

@@ -271,6 +271,8 @@ pub enum PeerCall {
     Promote { id: MemberId, token: Option<String> },
     /// `GET /members/hashkv`, of all revisions up to this one; 0 is the newest.
     HashKv { revision: i64 },
+    /// `GET /members`
+    Members,
     /// `GET /downgrade/enabled`
     DowngradeEnabled,
     /// `GET /raft/snapshot/draft/<term>-<index>`: the checksums of the part of this snapshot that a broken stream
@@ -288,6 +290,7 @@ pub enum PeerAnswer {
     TimeToLive(leasepb::LeaseInternalResponse),
     Version(Versions),
     HashKv(pb::HashKvResponse),
+    Members(Vec<Member>),
     DowngradeEnabled(bool),
     Draft(Sums),
 }

@@ -194,7 +194,7 @@ impl<R: Runtime> Turns<R> {
     }
 
     pub fn stop(self) {
-        self.executor.stop();
+        self.executor.stop(self.replica.final_state());
     }
 }
 

@@ -23,6 +23,7 @@ mod learners;
 mod leases_at_scale;
 mod load;
 mod locks;
+mod lost_data;
 mod memory;
 mod observing;
 mod peer_names;

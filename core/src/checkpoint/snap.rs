@@ -19,6 +19,8 @@ pub const DRAFT: &str = "tmp";
 pub const BROKEN: &str = ".broken";
 /// The name of etcd's own backend file.
 pub const BACKEND: &str = "db";
+/// The checksums of a [`BACKEND`] that a member wrote when it stopped.
+pub const BACKEND_SUMS: &str = "db.sums";
 
 /// The name of the small file.
 pub fn file_name(term: u64, index: u64) -> String {

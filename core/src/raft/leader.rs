@@ -176,7 +176,7 @@ impl Raft {
             };
             progress.rejected(m.index, try_at);
         } else if m.index > last {
-            self.refuse(from, "it acknowledges what this leader never sent");
+            self.refuse(from, super::UNSENT_ACKNOWLEDGED);
         } else {
             progress.acknowledged(m.index, base, self.bugs);
             self.finish_transfer_when_ready();

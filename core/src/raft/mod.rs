@@ -66,6 +66,9 @@ use peers::Peers;
 use progress::Progress;
 use trace::Point;
 
+/// The reason for refusing an acknowledgement that proves a second history: a leader has every committed entry.
+pub const UNSENT_ACKNOWLEDGED: &str = "it acknowledges what this leader never sent";
+
 /// The durable past of a member, and its settings.
 #[derive(Clone, Debug)]
 pub struct Setup {

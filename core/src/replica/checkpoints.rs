@@ -164,8 +164,7 @@ impl Replica {
             return;
         }
         let mut view = self.view();
-        let mut log_position =
-            LogPosition { index: self.applied, term: self.applied_term, conf_state: self.raft.conf_state() };
+        let mut log_position = self.log_position();
         effects.note(Note::CheckpointTaken {
             member: self.config.me.id,
             applied: self.applied,
@@ -206,6 +205,12 @@ impl Replica {
     pub(super) fn checkpoint_backlog(&self) -> Option<CheckpointBacklog> {
         let may = self.checkpoints.is_idle() && !self.install.is_restoring() && !self.is_founding;
         may.then(|| self.since_checkpoint())
+    }
+
+    /// The applied state and its place in the log, for a member that stops. `None` if there is no consistent state.
+    pub fn final_state(&self) -> Option<(crate::View, LogPosition)> {
+        let is_consistent = self.applied > 0 && !self.install.is_restoring() && !self.is_founding;
+        is_consistent.then(|| (self.view(), self.log_position()))
     }
 
     pub(super) fn since_checkpoint(&self) -> CheckpointBacklog {

@@ -35,6 +35,7 @@ pub fn answer(call: PeerCall) -> Result<PeerAnswer, CallFailed> {
         PeerCall::HashKv { revision: 2 } => Err(CallFailed::FutureRevision),
         PeerCall::HashKv { revision: 3 } => Err(CallFailed::RevisionLost),
         PeerCall::HashKv { revision } => Ok(PeerAnswer::HashKv(hash_kv(revision))),
+        PeerCall::Members => Ok(PeerAnswer::Members(Vec::new())),
         PeerCall::DowngradeEnabled => Ok(PeerAnswer::DowngradeEnabled(true)),
         PeerCall::Draft { term: u64::MAX, index } => Ok(PeerAnswer::Draft(draft(index))),
         PeerCall::Draft { .. } => Err(CallFailed::NotFound),

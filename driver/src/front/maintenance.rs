@@ -34,6 +34,7 @@ impl<R: Runtime> Node<R> {
             errors: no_leader
                 .into_iter()
                 .chain(self.is_disk_full().then(|| DISK_FULL.to_string()))
+                .chain(self.0.incarnations.errors(&view.members))
                 .chain(view.alarms.iter().map(alarm_text))
                 .collect(),
             db_size_in_use: size,

@@ -21,6 +21,7 @@ impl<R: Runtime> Node<R> {
             }
             PeerCall::Version => Ok(PeerAnswer::Version(self.versions())),
             PeerCall::HashKv { revision } => self.hash_for_peer(revision).await.map(PeerAnswer::HashKv),
+            PeerCall::Members => Ok(PeerAnswer::Members(self.latest().view.members.to_vec())),
             PeerCall::DowngradeEnabled => {
                 Ok(PeerAnswer::DowngradeEnabled(self.latest().view.downgrade.is_some()))
             }

@@ -133,6 +133,7 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
             let request = answer::to_json(&HashKvRequest { revision: *revision });
             (Method::GET, "/members/hashkv", request.into_bytes())
         }
+        PeerCall::Members => (Method::GET, "/members", Vec::new()),
         PeerCall::DowngradeEnabled => (Method::GET, "/downgrade/enabled", Vec::new()),
         PeerCall::Draft { term, index } => {
             partial = format!("{PARTIAL_PATH}/{term}-{index}");
@@ -155,6 +156,7 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
         PeerCall::Renew(_)
         | PeerCall::Version
         | PeerCall::HashKv { .. }
+        | PeerCall::Members
         | PeerCall::DowngradeEnabled
         | PeerCall::Draft { .. } => &[],
         PeerCall::Promote { .. } => token.as_ref().map_or(&[], |token| &token[..]),
@@ -202,6 +204,7 @@ pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnsw
         PeerCall::HashKv { .. } => {
             serde_json::from_slice::<HashKvJson>(&body).ok().map(|hash| PeerAnswer::HashKv(hash.into()))
         }
+        PeerCall::Members => members::read(&body).map(PeerAnswer::Members),
         PeerCall::DowngradeEnabled => std::str::from_utf8(&body)
             .ok()
             .and_then(|text| text.trim().parse().ok())

@@ -55,6 +55,7 @@ impl PeerFront for Front {
                 hash_revision: 9,
             })),
             PeerCall::HashKv { .. } => Err(CallFailed::FutureRevision),
+            PeerCall::Members => Ok(PeerAnswer::Members(Vec::new())),
             PeerCall::DowngradeEnabled => Ok(PeerAnswer::DowngradeEnabled(false)),
             PeerCall::Draft { .. } => Err(CallFailed::NotFound),
         }

@@ -1,6 +1,7 @@
 //! The checks of a run. They observe the world, and report violations.
 pub(crate) mod archive;
 pub mod checkers;
+pub(crate) mod epilogue;
 pub mod invariants;
 pub mod leaks;
 pub mod pace;

@@ -7,6 +7,7 @@ pub mod burst;
 pub mod clients;
 pub mod crowd;
 mod draw;
+pub mod epilogue;
 pub mod faults;
 pub mod heavy;
 pub mod keys;
@@ -29,6 +30,7 @@ use self::{
     burst::Burst,
     clients::{ClientSettings, Contest},
     crowd::Crowd,
+    epilogue::Epilogue,
     faults::{Fault, FaultKind, PermanentFailures, TriggeredFault},
     heavy::Heavy,
     membership::PlannedChange,
@@ -115,6 +117,8 @@ pub struct Plan {
     pub record_ns: Vec<u64>,
     #[serde(default)]
     pub heavy: Option<Heavy>,
+    #[serde(default)]
+    pub epilogue: Option<Epilogue>,
 }
 
 impl Plan {
@@ -220,6 +224,9 @@ impl fmt::Display for Plan {
         }
         if self.checks_leaks {
             writeln!(f, "leaks     are looked for at the end")?;
+        }
+        if let Some(epilogue) = self.epilogue {
+            writeln!(f, "epilogue  {epilogue}")?;
         }
         for branch in self.branches.iter() {
             let aims = if branch.aims { ", and faults that wait for something in flight" } else { "" };

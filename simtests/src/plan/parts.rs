@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 31] = [
+pub const SETTINGS: [Setting; 32] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -90,6 +90,7 @@ pub const SETTINGS: [Setting; 31] = [
     setting("learners that serve reads", |plan| plan.settings.learner_reads = false),
     setting("work that costs time", |plan| plan.record_ns.fill(0)),
     setting("heavy clients", |plan| plan.heavy = None),
+    setting("the epilogue", |plan| plan.epilogue = None),
     setting("clients that cancel requests", |plan| plan.client_settings.cancels = false),
 ];
 

@@ -17,6 +17,7 @@ pub use outcome::Outcome;
 
 use crate::{
     check::checkers::{self, Linearizability, RevisionRecords, RunHistory},
+    check::epilogue::{self, EmptyBackend},
     check::invariants::{
         Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
         NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
@@ -203,6 +204,11 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let evidence = Evidence { history, made, initial: harness.initial.clone() };
     let seen = evidence.seen(harness.plan.settings.auto_compaction != AutoCompaction::None);
     let (work, expected) = (harness.work(), harness.expected());
+    let is_clean =
+        verdict == Verdict::Clean && !harness.cluster.has_violation() && options.spec != SpecChecks::Only;
+    if let Some(last) = harness.plan.epilogue.filter(|last| is_clean && last.fits(&harness.plan)) {
+        epilogue::play(last, &harness.cluster, harness.plan.seed).await;
+    }
     let outcome = handle.enter(|world| {
         let mut event = world.events();
         if let Some(violation) = world.violations().first() {
@@ -297,6 +303,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     if let Some(no_election) = NoElection::of(plan) {
         world.add_observer(no_election);
     }
+    world.add_observer(EmptyBackend::default());
     for (member, &record_ns) in plan.record_ns.iter().enumerate().take(members) {
         world.set_work_cost(member, record_ns);
     }

@@ -320,3 +320,40 @@ fn a_page_and_a_summary_show_each_member() {
     assert!(text.contains("│     m1 │    leader │   3.7.1 │    4 │  4.0 MB │ 2.1 GB │ 1.2 ms │"), "{text}");
     assert!(text.contains("│     m2 │ no answer │         │"), "{text}");
 }
+
+#[test]
+fn a_member_with_less_or_another_history_is_never_told_to_go_on_alone() {
+    let advice = |change: &dyn Fn(&mut [&mut Status; 2])| {
+        let mut facts = Facts { hashes: Hashes::default(), ..healthy() };
+        down(&mut facts, 0);
+        let [_, one, two] = &mut facts.members[..] else { panic!() };
+        for member in [&mut *one, &mut *two] {
+            member.linearizable_read.as_mut().unwrap().error = Some("request timed out".to_owned());
+        }
+        change(&mut [one, two].map(|member| member.status.as_mut().unwrap()));
+        let findings = Report::new(facts).findings;
+        let forced = findings.iter().filter(|finding| finding.command.contains("FORCE"));
+        (forced.map(|finding| finding.place.clone()).collect::<Vec<_>>(), findings)
+    };
+    let ahead = |status: &mut Status| (status.committed_index, status.applied_index) = (500, 500);
+    assert_eq!(advice(&|[one, _]| ahead(one)).0, ["m2"]);
+    // Elections make entries and no revisions.
+    let (forced, findings) = advice(&|[one, _]| {
+        ahead(one);
+        one.revision = 4;
+    });
+    assert!(
+        forced.is_empty() && findings.last().unwrap().text.contains("different histories"),
+        "{findings:?}"
+    );
+    assert!(advice(&|both| both.iter_mut().for_each(|status| status.revision = 1)).0.is_empty());
+    let (forced, _) = advice(&|[one, two]| {
+        ahead(one);
+        two.errors.push(format!("{}a2", detcd_driver::PEER_LOST_DATA));
+    });
+    assert_eq!(forced, ["m3"]);
+    let (forced, findings) =
+        advice(&|[one, _]| one.errors.push(format!("{}a1", detcd_driver::OLD_DATA_ELSEWHERE)));
+    assert_eq!(forced, ["m1"]);
+    assert!(findings[0].text.starts_with("the cluster has two histories: the old data is on m1,"));
+}

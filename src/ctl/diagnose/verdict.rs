@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use detcd_core::ClientError;
-use detcd_driver::DISK_FULL;
+use detcd_driver::{DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 use serde::Serialize;
 
 use super::facts::{Facts, Member, Metrics, Quantiles};
@@ -130,7 +130,8 @@ fn findings(facts: &Facts) -> Vec<Finding> {
     for member in &facts.members {
         disk(member, &mut found);
     }
-    quorum(facts, &mut found);
+    let has_two_histories = histories(facts, &mut found);
+    quorum(facts, has_two_histories, &mut found);
     alarms(facts, &mut found);
     for member in &facts.members {
         answers(facts, member, &mut found);
@@ -197,7 +198,61 @@ fn needs_user(member: &Member) -> bool {
     member.error.as_deref().or(read).is_some_and(|error| REFUSED.iter().any(|text| error.contains(text)))
 }
 
-fn quorum(facts: &Facts, found: &mut Findings) {
+/// Reports members that have lost their data. Returns whether some of them have begun a second history.
+fn histories(facts: &Facts, found: &mut Findings) -> bool {
+    let named = |prefix: &str| -> BTreeSet<&str> {
+        let errors = facts.members.iter().filter_map(Member::own_status).flat_map(|status| &status.errors);
+        errors.filter_map(|error| error.strip_prefix(prefix)).collect()
+    };
+    let holders: Vec<_> = named(OLD_DATA_ELSEWHERE).into_iter().map(|id| facts.name_of(id)).collect();
+    if let Some(holder) = holders.first() {
+        let text = format!(
+            "the cluster has two histories: the old data is on {}, and the others have lost theirs and begun anew. To keep \
+             the old data, first stop the others and move their data directories aside",
+            holders.join(" and ")
+        );
+        found.add(Severity::Problem, text, holder, FORCE);
+        return true;
+    }
+    for id in named(PEER_LOST_DATA) {
+        let text = format!(
+            "{} has lost its data: mount its disk, or move its data directory aside",
+            facts.name_of(id)
+        );
+        let replace = format!("etcdctl member replace {id} {} --remove-first", peer_urls(facts, id));
+        found.problem(text, if has_quorum(facts) { replace } else { String::new() });
+    }
+    false
+}
+
+/// Names the member that can go on alone, if the members that answer show which has the most of one history.
+fn survivor(facts: &Facts, down: &str, found: &mut Findings) {
+    let lost = |member: &Member| format!("{PEER_LOST_DATA}{}", member.id);
+    let statuses = facts.members.iter().filter_map(Member::own_status);
+    let errors: Vec<&String> = statuses.flat_map(|status| &status.errors).collect();
+    let ranked: Vec<_> = facts
+        .voters()
+        .filter(|member| !errors.contains(&&lost(member)))
+        .filter_map(|member| Some((member.own_status()?, member.label())))
+        .map(|(status, name)| (status.committed_index, status.revision, status.applied_index, name))
+        .collect();
+    let Some((_, revision, applied, name)) = ranked.iter().max().copied() else { return };
+    // In one history, a member that has applied more has no lower revision.
+    let contradicts = ranked.iter().any(|other| other.2 <= applied && other.1 > revision);
+    if contradicts || facts.differs() {
+        let text = "the members that answer hold different histories: keep all data directories, and compare their keys";
+        found.warning(text.to_owned(), "etcdctl get --prefix '' --keys-only --consistency s");
+    } else if revision <= 1 {
+        found.warning(format!("{name} has never stored a key: the data may be on {down} only"), "");
+    } else {
+        let text = format!(
+            "only if {down} can never come back: {name} has the newest data and can go on alone, and new members join it"
+        );
+        found.add(Severity::Warning, text, name, FORCE);
+    }
+}
+
+fn quorum(facts: &Facts, has_two_histories: bool, found: &mut Findings) {
     if facts.members.iter().any(needs_user) {
         found.problem(
             "the cluster does not answer without a valid user".to_owned(),
@@ -214,15 +269,8 @@ fn quorum(facts: &Facts, found: &mut Findings) {
         let command = if down.is_empty() { "" } else { "systemctl start etcd" };
         let down = down.join(" and ");
         found.add(Severity::Problem, text, &down, command);
-        let last =
-            facts.voters().filter_map(|member| Some((member.own_status()?.committed_index, member.label())));
-        if let Some((_, last)) = last.max()
-            && !down.is_empty()
-        {
-            let text = format!(
-                "only if {down} can never come back: {last} has the newest data and can go on alone, and new members join it"
-            );
-            found.add(Severity::Warning, text, last, FORCE);
+        if !down.is_empty() && !has_two_histories {
+            survivor(facts, &down, found);
         }
     }
 }
@@ -323,7 +371,10 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
         found.add(Severity::Problem, text, name, "journalctl -u etcd -n 100");
     }
     if let Some(status) = &member.status {
-        let others = status.errors.iter().filter(|error| *error != DISK_FULL);
+        let is_reported = |error: &str| {
+            [DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA].iter().any(|text| error.starts_with(text))
+        };
+        let others = status.errors.iter().filter(|error| !is_reported(error));
         for error in others.filter(|_| has_quorum(facts)) {
             found.problem(format!("{name} reports: {error}"), "etcdctl endpoint status --cluster -w table");
         }

@@ -6,6 +6,7 @@ mod archive;
 mod areas;
 mod branch;
 mod burst;
+mod epilogue;
 mod faults;
 mod flips;
 mod heavy;
@@ -118,6 +119,7 @@ const STEPS: &[Step] = &[
     step(10, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_10)),
     step(10, Every, |plan, _| heavy::add_cost_to_some(plan)),
     step(10, Every, heavy::add_to_some),
+    step(11, Every, |plan, _| epilogue::add_to_some(plan)),
 ];
 
 /// The plan of a seed in this version of a profile.

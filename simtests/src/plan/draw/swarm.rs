@@ -61,6 +61,7 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         archive: None,
         record_ns: Vec::new(),
         heavy: None,
+        epilogue: None,
     }
 }
 

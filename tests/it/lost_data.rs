@@ -1,0 +1,135 @@
+//! Procedures that must not lose an acknowledged write: copies of `member/snap/db`, and restarts after a lost disk.
+use crate::support::{Folder, Member, TIMEOUT, alone, etcdutl, retry, started, started_cluster, stdout_of};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+fn backend(member: &Member) -> PathBuf {
+    Path::new(member.setting("data-dir")).join("member/snap/db")
+}
+
+fn lose_disk(member: &mut Member) {
+    member.kill();
+    fs::remove_dir_all(member.setting("data-dir")).unwrap();
+}
+
+fn keys(member: &Member) -> Vec<String> {
+    retry(member, &["get", "", "--from-key", "--keys-only"]).split_whitespace().map(str::to_owned).collect()
+}
+
+fn wait_for_line(member: &Member, text: &str) {
+    let begun = Instant::now();
+    while !member.log_text().contains(text) {
+        assert!(begun.elapsed() < TIMEOUT, "no {text:?} in {}", member.log_text());
+        sleep(Duration::from_millis(50));
+    }
+}
+
+/// A stopped member whose data directory is restored from a copy of `db`.
+fn restored(folder: &Folder, copy: &Path) -> Member {
+    let member = alone(folder);
+    let flags = ["name", "data-dir", "initial-cluster", "initial-advertise-peer-urls"];
+    let flags = flags.map(|flag| format!("--{flag}={}", member.setting(flag)));
+    let mut args = vec!["snapshot", "restore", copy.to_str().unwrap(), "--skip-hash-check"];
+    args.extend(flags.iter().map(String::as_str));
+    stdout_of(etcdutl(&args));
+    member
+}
+
+#[test]
+fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
+    let [first, second, third] = ["db-first", "db-second", "db-third"].map(Folder::new);
+    let (mut member, copy) = (started(&first, &[]), first.path().join("copy.db"));
+    retry(&member, &["put", "a", "1"]);
+    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
+    member.terminate();
+    fs::hard_link(backend(&member), &copy).unwrap();
+    member.start_healthy();
+    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
+    assert!(!member.log_text().contains("importing etcd data"));
+
+    // The restored state is in no WAL entry, so it must survive the emptying of its file.
+    let mut member = restored(&second, &copy);
+    let stale = fs::read(backend(&member)).unwrap();
+    member.flag("--snapshot-count=5");
+    member.start_healthy();
+    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
+    member.kill();
+    member.start_healthy();
+    assert_eq!(keys(&member), ["a"]);
+
+    // Earlier versions left the restored file there.
+    (0..30).for_each(|_| drop(retry(&member, &["put", "b", "2"])));
+    member.kill();
+    fs::write(backend(&member), stale).unwrap();
+    member.start_healthy();
+    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
+    retry(&member, &["put", "c", "3"]);
+    member.terminate();
+    let mut member = restored(&third, &backend(&member));
+    member.start_healthy();
+    assert_eq!(keys(&member), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_wal_that_ends_before_the_stop_copy_is_refused() {
+    let folder = Folder::new("db-ahead");
+    let mut member = started(&folder, &[]);
+    let wal = Path::new(member.setting("data-dir")).join("member/wal/0000000000000000-0000000000000000.wal");
+    retry(&member, &["put", "a", "1"]);
+    let earlier = fs::read(&wal).unwrap();
+    retry(&member, &["put", "b", "2"]);
+    member.terminate();
+    fs::write(&wal, earlier).unwrap();
+    member.start();
+    assert_eq!(member.wait_ended().code(), Some(1));
+    assert!(member.log_text().contains("the end of the log is lost"), "{}", member.log_text());
+}
+
+#[test]
+fn an_empty_member_that_reached_no_peer_at_its_start_does_not_vote() {
+    let folder = Folder::new("empty-votes");
+    let mut members = started_cluster(&folder, 3, &[]);
+    (0..3).for_each(|_| drop(retry(&members[2], &["put", "before", "x"])));
+    members[2].kill();
+    retry(&members[0], &["put", "paid", "yes"]);
+    members[0].kill();
+    lose_disk(&mut members[1]);
+    members[1].start();
+    wait_for_line(&members[1], "starting local member");
+    members[2].start();
+    assert_eq!(members[1].wait_ended().code(), Some(1));
+    assert!(members[1].log_text().lines().last().unwrap().contains("has already been bootstrapped"));
+    members[0].start_healthy();
+    assert_eq!(keys(&members[2]), ["before", "paid"]);
+}
+
+#[test]
+fn two_histories_are_reported_once_and_both_stay() {
+    let folder = Folder::new("two-histories");
+    let mut members = started_cluster(&folder, 3, &[]);
+    (0..10).for_each(|_| drop(retry(&members[0], &["put", "old", "x"])));
+    members[0].kill();
+    members[1..].iter_mut().for_each(lose_disk);
+    members[1..].iter_mut().for_each(Member::start);
+    (0..30).for_each(|_| drop(retry(&members[1], &["put", "new", "x"])));
+    members[0].start();
+    wait_for_line(&members[0], "this member has the old data");
+    for member in &members[1..] {
+        wait_for_line(member, "found two histories");
+        assert_eq!(keys(member), ["new"]);
+    }
+    let found = String::from_utf8(members[1].etcdctl(&["diagnose"]).stdout).unwrap();
+    assert!(found.contains(&format!("the old data is on {}", members[0].setting("name"))), "{found}");
+    for member in &mut members[1..] {
+        member.kill();
+        assert_eq!(member.log_text().matches("found two histories").count(), 1);
+    }
+    members[0].kill();
+    members[0].flag("--force-new-cluster-once");
+    members[0].start_healthy();
+    assert_eq!(keys(&members[0]), ["old"]);
+}
