@@ -287,6 +287,12 @@ bugs! {
         "a learner answers linearizable reads without asking the leader";
     LearnerTrustsSilentLeader = "learner_trusts_silent_leader", "own", "":
         "a learner that is cut off names its leader for ever";
+    ImportNoDirsync = "import_no_dirsync", "own", "":
+        "an import does not fsync the directory of its checkpoint";
+    RestoreWritesWalFirst = "restore_writes_wal_first", "own", "":
+        "a restore writes the WAL before the state";
+    ForcedMarkNotSynced = "forced_mark_not_synced", "own", "":
+        "clients are served before the mark of a forced cluster is durable";
     CoreSharesServingThread = "core_shares_serving_thread", "own", "":
         "the core runs on the thread that serves clients, so their work delays heartbeats";
     EntryAppliedInOneTurn = "entry_applied_in_one_turn", "own", "":

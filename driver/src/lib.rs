@@ -3,7 +3,8 @@
 //!
 //! `turn` calls the core, and `effect_executor` starts the effects. `log_writer`, `checkpoint_writer`, `snapshot_transfer`
 //! and `peers` report what disk and network have done. `front` has one method for each call of a client. `watch_hubs` serves
-//! watchers, and `archiver` uploads what was applied. Nothing here decides anything about Raft, leases or keys.
+//! watchers, and `archiver` uploads what was applied. `startup` prepares the data directory, and `shutdown` ends a server.
+//! Nothing here decides anything about Raft, leases or keys.
 //!
 //! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
@@ -41,9 +42,11 @@ pub mod recorder;
 mod recovery;
 mod retired;
 pub mod runtime;
+mod shutdown;
 mod size_probe;
 mod snapshot_transfer;
 mod spill_writer;
+pub mod startup;
 mod telemetry;
 mod turn;
 mod versions;
@@ -72,6 +75,7 @@ pub use runtime::{
     Arrival, CallFailed, Disk, Fault, File, Inbound, Level, Net, PeerAnswer, PeerCall, Runtime, Step,
     StreamFailed, Versions,
 };
+pub use shutdown::{Connections, shut_down};
 
 #[doc(hidden)]
 pub use old_names::*;

@@ -184,7 +184,8 @@ pub trait File: Send + 'static {
     fn append(&mut self, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send;
     /// Never makes the file longer.
     fn truncate(&mut self, len: u64) -> impl Future<Output = io::Result<()>> + Send;
-    /// After Ok, all appends and truncations before the call are durable.
+    /// After Ok, all appends and truncations before the call are durable. A WAL segment that is no longer at its path is
+    /// `NotFound`.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
     /// The whole file, which must not change any more. The system can drop its pages from memory and read them again.
     /// The bytes outlive the handle and the file's name. If a page cannot be read later, the process ends as by

@@ -18,6 +18,7 @@ mod direct;
 pub mod disk;
 mod engine;
 pub mod event;
+pub mod file_system;
 pub mod fuse;
 mod link_faults;
 pub mod links;

@@ -4,8 +4,8 @@ use crate::{
     slot::Slot,
     world::{World, WorldHandle},
 };
-use detcd_core::{Config, Member, MemberId, StateUpdate};
-use detcd_driver::{Node, Runtime as _};
+use detcd_core::{Config, Member, MemberId, Span, StateUpdate};
+use detcd_driver::{Connections, Node, Runtime as _, shut_down};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The peer URL of a machine.
@@ -40,6 +40,25 @@ struct Booted {
     node: Node<Sim>,
 }
 
+/// The connections of a simulated member. Its clients call it directly, so calls reach it until it stops, like those that a
+/// server has accepted before it drains.
+#[derive(Clone)]
+struct Clients(Sim);
+
+impl Connections for Clients {
+    fn drain(&mut self) {}
+
+    async fn ended(&mut self) {
+        // In every other life, a connection outlasts the watches.
+        if self.0.life_number().is_multiple_of(2) {
+            self.0.sleep_until(self.0.now() + Span::millis(5)).await;
+        }
+    }
+
+    /// The world cuts the links when the process ends.
+    fn cut(&mut self) {}
+}
+
 impl Nodes {
     pub fn new(machines: usize) -> Nodes {
         Nodes(Arc::new(Mutex::new((0..machines).map(|_| None).collect())))
@@ -65,10 +84,10 @@ impl Nodes {
                     let node = serving.clone();
                     Box::pin(async move { node.peer(call).await })
                 }));
-                let stopping = node.clone();
+                let (stopping, clients) = (node.clone(), Clients(sim.clone()));
                 sim.on_stop(Arc::new(move || {
-                    let node = stopping.clone();
-                    Box::pin(async move { node.stop().await })
+                    let (node, mut clients) = (stopping.clone(), clients.clone());
+                    Box::pin(async move { shut_down(&node, &mut clients).await })
                 }));
                 let leading = node.clone();
                 sim.on_transfer_leadership(Arc::new(move |to| {
@@ -79,7 +98,7 @@ impl Nodes {
                 let (leaving, watched) = (node.clone(), sim.clone());
                 sim.spawn("expelled", async move {
                     leaving.expelled().await;
-                    leaving.stop().await;
+                    shut_down(&leaving, &mut Clients(watched.clone())).await;
                     watched.exit("member: removed, and ended");
                 });
                 let before = nodes.lock()[slot].replace(Booted { life, node });

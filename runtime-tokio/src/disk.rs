@@ -1,12 +1,16 @@
 //! The data directory: ordinary files, created with owner-only modes, and locks that keep a second process out.
 mod access;
+mod file_system;
 mod lock;
 pub(crate) mod mapping;
+mod presence;
 mod reserve;
 
 use bytes::Bytes;
 use detcd_driver::{Disk, File};
-pub use mapping::map;
+pub use file_system::OsFileSystem;
+use mapping::map;
+use presence::Presence;
 use reserve::Reserve;
 use rustix::{buffer::spare_capacity, io::Errno};
 use std::{
@@ -47,7 +51,7 @@ impl DataDir {
         loop {
             match DataDir::lock(root) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                done => return done,
+                done => return done.map_err(no_access),
             }
             if !is_logged && begun.elapsed() >= LOG_AFTER {
                 is_logged = true;
@@ -90,8 +94,12 @@ impl DataDir {
 }
 
 fn prepare(root: &Path) -> io::Result<()> {
-    make_folder(root)?;
+    make_folder(root).map_err(no_access)?;
     access::check(root)
+}
+
+fn no_access(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot access data directory: {error}"))
 }
 
 /// Adds the path, which the system's errors lack.
@@ -100,7 +108,7 @@ fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
 }
 
 /// Creates a folder and its parents, and syncs each parent.
-pub fn make_folder(folder: &Path) -> io::Result<()> {
+fn make_folder(folder: &Path) -> io::Result<()> {
     if folder.as_os_str().is_empty() || folder.is_dir() {
         return Ok(());
     }
@@ -135,6 +143,7 @@ impl Disk for DataDir {
             file.seek(SeekFrom::End(0)).map_err(with_path(&path))?;
         }
         Ok(DataFile {
+            presence: is_segment.then(|| Presence::of(&file, &path)).flatten(),
             file,
             path,
             is_synced: self.is_synced,
@@ -190,6 +199,8 @@ pub struct DataFile {
     file: fs::File,
     path: PathBuf,
     is_synced: bool,
+    /// Of a WAL segment.
+    presence: Option<Presence>,
     reserve: Reserve,
     unsynced: crate::seeded_bugs::Unsynced,
 }
@@ -256,10 +267,10 @@ impl File for DataFile {
 
     async fn sync(&mut self) -> io::Result<()> {
         self.unsynced.sync_to(&mut self.file)?;
-        if !self.is_synced {
-            return Ok(());
+        if self.is_synced {
+            self.file.sync_data().map_err(with_path(&self.path))?;
         }
-        self.file.sync_data().map_err(with_path(&self.path))
+        self.presence.as_ref().map_or(Ok(()), Presence::check).map_err(with_path(&self.path))
     }
 }
 
@@ -321,10 +332,10 @@ mod tests {
             let first = append(&mut file, 100).await;
             assert!(first > 10_000);
             assert_eq!(append(&mut file, 200).await, first);
-            assert_eq!(append(&mut file, first - 300).await, first, "the reserve is used up");
-            assert_eq!(append(&mut file, 100_000).await, first + 100_000, "a long append gets none");
+            assert_eq!(append(&mut file, first - 301).await, first, "one byte of the reserve is left");
+            assert_eq!(append(&mut file, 100_000).await, first + 99_999, "a long append gets none");
             let small = append(&mut file, 1).await;
-            assert_eq!(small, first + 100_001 + (64 << 10));
+            assert_eq!(small, first + 100_000 + (64 << 10));
             assert_eq!(append(&mut file, 64 << 10).await, small + (512 << 10), "batches get more");
 
             file.truncate(50).await.unwrap();
@@ -339,6 +350,29 @@ mod tests {
             again.append(Bytes::from_static(b"!")).await.unwrap();
             assert_eq!(&again.read_at(50, 9).await.unwrap()[..], b"end!");
         });
+    }
+
+    #[test]
+    fn a_segment_that_has_left_its_path_cannot_be_synced() {
+        let folder = Folder::new("disk");
+        let disk = DataDir::open(folder.path()).unwrap().without_sync();
+        let (here, away) = (folder.path().join("wal"), folder.path().join("away"));
+        now(async {
+            let mut file = disk.open("wal/0.wal").await.unwrap();
+            fs::rename(&here, &away).unwrap();
+            assert_eq!(file.sync().await.unwrap_err().kind(), io::ErrorKind::NotFound);
+            fs::create_dir(&here).unwrap();
+            fs::write(here.join("0.wal"), "another file").unwrap();
+            assert_eq!(file.sync().await.unwrap_err().kind(), io::ErrorKind::NotFound);
+            fs::rename(away.join("0.wal"), here.join("0.wal")).unwrap();
+            file.sync().await.unwrap();
+        });
+    }
+
+    #[test]
+    fn the_file_system_keeps_its_contract() {
+        let folder = Folder::new("file-system");
+        detcd_driver::conformance::file_system(&OsFileSystem, &folder.path().canonicalize().unwrap());
     }
 
     #[test]

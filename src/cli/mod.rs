@@ -6,7 +6,8 @@ mod order;
 mod output;
 
 pub use cobra::{error_text, finish, follow_cobra, refuse};
+pub use detcd_driver::startup::text::shell_word;
 pub use exit::Exit;
 pub use order::names_first;
 pub(crate) use output::error_line;
-pub use output::{shell_word, write_err, write_out};
+pub use output::{write_err, write_out};

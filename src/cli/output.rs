@@ -45,9 +45,3 @@ fn end_if_unread(error: &std::io::Error) {
         signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE).ok();
     }
 }
-
-/// Quotes a word for a shell, so that a suggested command can be copied.
-pub fn shell_word(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/:.,_-[]".contains(letter);
-    if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}

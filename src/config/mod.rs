@@ -8,7 +8,6 @@ pub mod file;
 mod flags;
 mod gates;
 mod host;
-mod join;
 mod memory;
 pub mod observation;
 pub mod recording;
@@ -449,7 +448,7 @@ impl Settings {
     }
 
     /// The members in `--initial-cluster`, ascending by ID. Errors have etcd's texts.
-    fn listed(&self) -> Result<Vec<Member>, String> {
+    pub fn listed(&self) -> Result<Vec<Member>, String> {
         bootstrap::listed(&self.name, &self.initial_cluster, &self.initial_cluster_token)
     }
 

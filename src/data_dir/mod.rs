@@ -1,6 +1,3 @@
-//! The files of a data directory outside a running member: checkpoints, the folder of the log, and the import of etcd's data.
+//! The files of a stopped member and snapshot files, for the offline tool.
 
 pub mod files;
-pub mod import;
-pub mod restored;
-pub mod wal_dir;

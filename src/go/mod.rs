@@ -2,21 +2,18 @@
 
 mod duration;
 mod number;
-mod path_error;
 mod process;
 mod quote;
-mod size;
 mod time;
 mod words;
 
 #[cfg(test)]
 mod tests;
 
+pub use detcd_driver::startup::text::{describe, human_size};
 pub use duration::{format_duration, parse_duration};
 pub use number::{parse_bool, parse_flag_int, parse_int, parse_uint};
-pub use path_error::describe;
 pub use process::signal;
 pub use quote::{quote, unquote};
-pub use size::human_size;
 pub use time::format_time;
 pub use words::split_words;

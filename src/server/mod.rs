@@ -1,9 +1,8 @@
 //! The `etcd` process: flags, log, signals and exit codes.
-mod forcing;
+mod host;
 pub mod listen;
 mod notices;
 pub mod run;
-mod self_restore;
 
 use crate::{
     config::{self, Environment, EnvironmentError, FLAGS, Gates, Settings, UsageError, Values, file::File},

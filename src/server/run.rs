@@ -1,18 +1,20 @@
 //! Starts and stops a member.
 use super::{
-    forcing::Forcing,
+    host::{self, FILES, Machine, Ports, ended},
     listen::{Listeners, asynchronous, sockets},
-    notices, self_restore,
+    notices,
 };
 use crate::{
     config::{self, Settings, archive::Archive},
-    data_dir::{import, wal_dir},
     discovery::{self, DiscoveredCluster},
     go::format_duration,
     process::notify::Notifier,
 };
 use detcd_core::{Config, Retention, quota, version};
-use detcd_driver::{Fault, Node};
+use detcd_driver::{
+    Node, shut_down,
+    startup::{self, Admitted, OpenFile, Prepared},
+};
 use detcd_runtime_tokio::{
     Running, Tokio,
     disk::DataDir,
@@ -22,12 +24,10 @@ use detcd_runtime_tokio::{
     observe::Observers,
     recorder::Recorder,
     reload::{Reload, Reloader},
-    serve_peers,
-    stop::{self, Stop},
+    serve_peers, stop,
     threads::Reactors,
 };
 use std::{
-    fs::File,
     future::poll_fn,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -37,9 +37,9 @@ use std::{
     thread,
     time::Duration,
 };
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{sync::OnceCell, task::JoinHandle, time::timeout};
 
-/// Time for the last answers and for the peers' connections when the member has stopped.
+/// Time for the peers' connections to close when the member has stopped.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The wait for the data directory after which systemd is told.
 const LOCK_NOTICE: Duration = Duration::from_millis(500);
@@ -49,13 +49,12 @@ pub struct Member {
     /// TCP addresses of the client port.
     pub client_addresses: Vec<SocketAddr>,
     net: Net,
-    stop: Stop,
+    ports: Ports,
     reactors: Arc<Reactors>,
-    clients: Vec<JoinHandle<()>>,
     observers: Option<Arc<Observers>>,
     recorder: Option<Recorder>,
     /// Keeps etcd from starting on the same directory.
-    _backend: Option<File>,
+    _backend: Option<Box<dyn OpenFile>>,
     peers: Vec<JoinHandle<()>>,
     reloader: Reloader,
     data_dir: PathBuf,
@@ -70,42 +69,40 @@ pub async fn start(
     notifier: &Notifier,
 ) -> Result<Member, String> {
     let folder = &settings.data_dir;
-    // Even the attempt to lock a directory changes the folders that it links to.
-    let is_copy = wal_dir::check(folder, settings.wal_dir.as_deref())?;
-    let mut disk = open(folder, notifier).await?;
-    let working = notifier.working("Reading the data directory", reactors.first()).await;
-    if settings.unsafe_no_fsync {
-        tracing::warn!("--unsafe-no-fsync disables fsync: a failure of the machine will cause data loss");
-        disk = disk.without_sync();
-    }
-    let observers = settings.observation.observers(reactors.first())?;
-    // Needs the directory's lock: binding replaces the sockets of a running member.
     let certificates = &listeners.certificates;
     let (client_tls, peer_tls) = (certificates.client.as_ref(), certificates.peer.as_ref());
-    let peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, reactors.consensus())?;
-    let client_sockets = sockets(&settings.listen_client_urls, client_tls, reactors.first())?;
-    let client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, reactors.first())?;
-    let metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, reactors.first())?;
-    // The driver's errors have placeholders for paths and URLs.
-    let located = |fault: Fault| {
-        let urls = settings.advertise_peer_urls.join(",");
-        fault.0.replace("<data-dir>", &folder.display().to_string()).replace("<peer-urls>", &urls)
-    };
     // etcd has the same timeout for requests to peers.
     let wait_max = Duration::from_secs(1) + Duration::from_millis(settings.election_ms);
-    let mut dialer = Dialer {
+    let mut machine = Machine(Dialer {
         tls: peer_tls.cloned(),
         read_timeout: settings.raft_read_timeout,
         write_timeout: settings.raft_write_timeout,
         ..Dialer::from(wait_max)
-    };
-    // The import needs the lock of this file, which the member takes over afterwards.
-    disk.release_backend();
+    });
     let archiving = settings.archive.as_ref().map(Archive::archiving).transpose()?;
-    self_restore::restore_if_empty(settings).await?;
-    import::in_place(folder, settings.wal_dir.as_deref(), is_copy, &dialer).await?;
-    let mut backend = import::backend_file(folder, false)?;
-    let owner = detcd_driver::owner(&disk).await.map_err(located)?;
+    let archive_restore = host::archive_restore(settings)?;
+    let flags = host::flags(settings, archive_restore.as_ref());
+    let (mut working, mut observers) = (None, None);
+    let [mut peer_sockets, mut client_sockets, mut client_http_sockets, mut metrics_sockets] =
+        Default::default();
+    let lock = async {
+        let mut disk = open(folder, notifier).await?;
+        working = Some(notifier.working("Reading the data directory", reactors.first()).await);
+        if settings.unsafe_no_fsync {
+            tracing::warn!("--unsafe-no-fsync disables fsync: a failure of the machine will cause data loss");
+            disk = disk.without_sync();
+        }
+        observers = settings.observation.observers(reactors.first())?;
+        // Needs the directory's lock: binding replaces the sockets of a running member.
+        peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, reactors.consensus())?;
+        client_sockets = sockets(&settings.listen_client_urls, client_tls, reactors.first())?;
+        client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, reactors.first())?;
+        metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, reactors.first())?;
+        // The import needs the lock of this file, which the member takes over afterwards.
+        disk.release_backend();
+        Ok(disk)
+    };
+    let Prepared { disk, owner, backend } = startup::prepare(FILES, &machine, flags, lock).await?;
     let (stop, stopping) = stop::stop();
     let (opener, opening) = net::opening();
     let peer_threads =
@@ -122,23 +119,19 @@ pub async fn start(
     }
     let found = find_cluster(settings, owner.is_some(), notifier).await?;
     let settings = found.as_ref().map_or(settings, |found| &found.settings);
-    dialer.server_name = found.as_ref().and_then(|found| found.server_name.clone());
-    let identity = match owner {
-        Some(owner) => Some(owner),
-        // The others are starting too, and do not answer yet.
-        None if found.as_ref().is_some_and(|found| found.is_founder) => None,
-        None => {
-            if !settings.initial_cluster_is_new {
-                notifier.status("Joining the cluster").await;
-            }
-            // Members that start together ask each other.
-            tokio::select! {
-                identity = settings.identity(&dialer) => identity?,
-                () = serve_all(&mut peers) => return Err("the peer port was closed".to_string()),
-            }
-        }
+    machine.0.server_name = found.as_ref().and_then(|found| found.server_name.clone());
+    // The other founders that discovery names are starting too, and do not answer yet.
+    let asks = owner.is_none() && !found.as_ref().is_some_and(|found| found.is_founder);
+    let joining = asks.then(|| host::joining(settings)).transpose()?;
+    if asks && !settings.initial_cluster_is_new {
+        notifier.status("Joining the cluster").await;
+    }
+    // Members that start together ask each other.
+    let Admitted { identity, forcing } = tokio::select! {
+        biased;
+        admitted = startup::admit(FILES, &machine, flags, owner, joining.as_ref()) => admitted?,
+        () = serve_all(&mut peers) => return Err("the peer port was closed".to_string()),
     };
-    let forcing = Arc::new(Forcing::new(settings, owner.is_some())?);
     let mut config = settings.core_config(identity)?;
     config.force_new_cluster = forcing.is_due;
     let (authentication, signer) = settings.authentication()?;
@@ -157,17 +150,20 @@ pub async fn start(
     if forcing.is_due {
         tracing::warn!("forced a new one-member cluster from the existing data");
     }
-    let net = Net::new(identity, dialer, peer_threads);
+    let net = Net::new(identity, machine.0.clone(), peer_threads);
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
     let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);
-    let node = detcd_runtime_tokio::start(runtime, config, authentication).await.map_err(located)?;
+    let node = detcd_runtime_tokio::start(runtime, config, authentication)
+        .await
+        .map_err(|fault| flags.locate(&fault))?;
     drop(working);
     notices::log_limits(settings);
     notices::log_skipped_defragmentation(&node, settings);
-    if backend.is_none() {
-        backend = import::backend_file(folder, true)?;
-    }
+    // The member's start may have replaced the file.
+    drop(backend);
+    let backend = startup::lock_backend(FILES, folder, true)?;
+    let marking = Arc::new((forcing, machine, OnceCell::new()));
 
     let mut reloads = certificates.reloads();
     reloads.extend(signer.map(|signer| signer as Arc<dyn Reload>));
@@ -218,10 +214,11 @@ pub async fn start(
         };
         let (node, handler) = (node.clone(), handler(Kind::Clients(kind)));
         let (connection_reactors, mut stopping) = (reactors.clone(), stopping.clone());
-        let (limits, forcing) = (settings.transport, forcing.clone());
+        let (limits, marking) = (settings.transport, marking.clone());
         clients.push(reactors.first().spawn(async move {
+            let (forcing, machine, marked) = &*marking;
             tokio::select! {
-                () = async { node.ready().await; forcing.acted().await } => {}
+                _ = async { node.ready().await; marked.get_or_init(|| forcing.acted(FILES, machine)).await } => {}
                 () = stopping.drained() => return,
             }
             if is_first {
@@ -262,9 +259,8 @@ pub async fn start(
         node,
         client_addresses,
         net,
-        stop,
+        ports: Ports { stop, clients },
         reactors,
-        clients,
         observers,
         recorder,
         peers,
@@ -315,7 +311,7 @@ async fn open(folder: &Path, notifier: &Notifier) -> Result<DataDir, String> {
             opened.await
         }
     };
-    disk.map_err(|error| format!("cannot access data directory: {error}"))
+    disk.map_err(|error| error.to_string())
 }
 
 /// Logs the line that tools read the settings from, with etcd's fields in etcd's order.
@@ -403,7 +399,7 @@ impl Member {
     }
 
     /// Finishes pending calls, transfers the leadership, and returns when the log is synced and all connections are closed.
-    pub async fn stop(self) {
+    pub async fn stop(mut self) {
         let me = self.node.config().me.clone();
         let log = |text| {
             tracing::info!(
@@ -415,20 +411,9 @@ impl Member {
             );
         };
         log("closing etcd server");
-        // Connections take no new calls. The member serves until the others have ended, so that each gets its true answer.
-        self.stop.drain();
-        self.node.end_watches();
-        let mut clients = pin!(ended(self.clients));
-        let request_timeout = Duration::from_nanos(self.node.config().request_timeout().as_nanos());
-        let has_drained = timeout(request_timeout, &mut clients).await.is_ok();
-        self.node.stop().await;
-        if !has_drained {
-            timeout(CLOSE_TIMEOUT, clients).await.ok();
-        }
-        // Closes the remaining connections.
-        self.stop.cut();
+        shut_down(&self.node, &mut self.ports).await;
         // These tasks remove the files of Unix sockets.
-        timeout(CLOSE_TIMEOUT, ended(self.peers)).await.ok();
+        timeout(CLOSE_TIMEOUT, ended(&mut self.peers)).await.ok();
         if let Some(observers) = self.observers {
             observers.flush().await;
         }
@@ -438,12 +423,5 @@ impl Member {
         self.net.shutdown();
         log("closed etcd server");
         drop(self.reactors);
-    }
-}
-
-async fn ended(tasks: Vec<JoinHandle<()>>) {
-    for task in tasks {
-        // A task that panicked has ended too.
-        task.await.ok();
     }
 }

@@ -157,12 +157,16 @@ async fn a_join_needs_the_right_member_list_and_force_new_cluster_drops_the_othe
     assert!(log.contains("error validating peerURLs {ClusterID:"), "{log}");
     assert!(log.contains("member count is unequal"), "{log}");
 
-    // A member that lost its data must not start as a new one.
+    // A member that lost its data must not start under its old ID.
     members[0].terminate();
     std::fs::remove_dir_all(folder.path().join("m0.etcd")).unwrap();
-    members[0].start();
-    assert_eq!(members[0].wait_ended().code(), Some(1));
-    assert!(members[0].log_text().contains("has already been bootstrapped"), "{}", members[0].log_text());
+    for (refusals, state) in [(1, "new"), (2, "existing")] {
+        members[0].flag(&format!("--initial-cluster-state={state}"));
+        members[0].start();
+        assert_eq!(members[0].wait_ended().code(), Some(1));
+        let log = members[0].log_text();
+        assert_eq!(log.matches("has already been bootstrapped").count(), refusals, "{log}");
+    }
 
     // Two of three members are lost.
     members[2].kill();

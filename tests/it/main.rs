@@ -39,6 +39,7 @@ mod single_member;
 mod snapshots;
 mod sockets;
 mod stalls;
+mod startup;
 mod strangers;
 mod support;
 mod tls;

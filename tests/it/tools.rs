@@ -131,7 +131,7 @@ fn migrate_works_before_the_first_checkpoint() {
     let dir = PathBuf::from(member.setting("data-dir"));
     let db = dir.join("member/snap/db");
     stdout_of(member.etcdctl(&["put", "k", "v"]));
-    member.terminate();
+    member.kill();
     let log = migrate(&dir, "3.7");
     assert!(log.ends_with("storage version up-to-date\t{\"storage-version\": \"3.7\"}"), "{log}");
     assert_eq!(std::fs::metadata(&db).unwrap().len(), 0, "nothing is written");

@@ -5,6 +5,7 @@
 //!
 //! Not covered: power loss, which only a simulated machine can produce, and `halt`, which ends the process.
 mod clock;
+mod file_system;
 mod files;
 mod links;
 mod messages;
@@ -14,6 +15,7 @@ mod streams;
 mod tasks;
 
 pub use clock::clock;
+pub use file_system::file_system;
 pub use files::files;
 pub use links::{Participant, answer, calls, links, unreachable};
 pub use messages::messages;

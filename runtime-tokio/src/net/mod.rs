@@ -41,7 +41,7 @@ pub use headers::Identity;
 pub use links::Net;
 pub use opening::{Opener, Opening, opening};
 pub use placement::Threads;
-pub use remote::{Asker, Remote, cluster_at, versions};
+pub use remote::{member_list, versions};
 pub use serve::{PeerFront, serve};
 pub use version::VersionJson;
 

@@ -6,6 +6,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{ClusterId, Member, MemberId};
+use detcd_driver::startup::Asker;
 use detcd_driver::{Arrival, CallFailed, Net as _, PeerAnswer, PeerCall, Versions};
 use detcd_proto::{
     etcdserverpb as pb, leasepb,
@@ -231,14 +232,13 @@ async fn promotions_have_etcds_responses() {
     let url = format!("http://{}", node.address);
     let dialer = Dialer::from(Duration::from_secs(2));
     let urls = ["http://127.0.0.1:1".into(), url.clone()];
-    let remote = cluster_at(&urls, Asker::Joiner, &dialer).await.unwrap();
+    let remote = member_list(&urls[1], Asker::Joiner, &dialer).await.unwrap();
     assert_eq!((remote.cluster, remote.members.len()), (CLUSTER, 1));
     let [(_, found)] = &versions(&remote.members, Asker::Joiner, &dialer).await[..] else {
         panic!("one member")
     };
     assert_eq!(found.cluster, "3.7.0");
-    let unreachable = cluster_at(&urls[..1], Asker::Joiner, &dialer).await;
-    assert_eq!(unreachable, Err("could not retrieve cluster information from the given URLs".to_string()));
+    assert_eq!(member_list(&urls[0], Asker::Joiner, &dialer).await, None);
     node.net.shutdown();
 }
 
@@ -551,10 +551,10 @@ async fn members_that_found_a_cluster_do_not_wait_for_each_other() {
     tokio::spawn(serve(listener, Security::Plain, opened, Threads::single(Handle::current()), stopping));
     // Far longer than the answer takes.
     let dialer = Dialer::from(Duration::from_secs(60));
-    let unknown = timeout(Duration::from_millis(900), cluster_at(&urls, Asker::Founder, &dialer)).await;
-    assert!(unknown.expect("the answer comes at once").is_err());
+    let unknown = timeout(Duration::from_millis(900), member_list(&urls[0], Asker::Founder, &dialer)).await;
+    assert!(unknown.expect("the answer comes at once").is_none());
 
-    let joiner = cluster_at(&urls, Asker::Joiner, &dialer);
+    let joiner = member_list(&urls[0], Asker::Joiner, &dialer);
     let net = Net::new(
         Identity { member: MemberId(1), cluster: CLUSTER, peer_urls: Vec::new() },
         dialer.clone(),
@@ -566,5 +566,5 @@ async fn members_that_found_a_cluster_do_not_wait_for_each_other() {
     };
     let (joined, ()) = tokio::join!(joiner, open);
     assert_eq!(joined.unwrap().cluster, CLUSTER, "a joining member waits until the other has started");
-    assert!(cluster_at(&urls, Asker::Founder, &dialer).await.is_ok());
+    assert!(member_list(&urls[0], Asker::Founder, &dialer).await.is_some());
 }

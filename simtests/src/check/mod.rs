@@ -11,4 +11,5 @@ pub mod recovery;
 pub mod reference;
 pub mod spec;
 pub mod stalls;
+pub(crate) mod startup;
 pub mod verdict;

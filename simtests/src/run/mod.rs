@@ -26,6 +26,7 @@ use crate::{
     check::recovery::{ElectionPace, ProbePace},
     check::spec::{self, RaftSpec},
     check::stalls::{BoundedWork, NoElection},
+    check::startup,
     plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
@@ -116,6 +117,12 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         Err(panic) => return broken(panic),
     };
     let before = thread_cpu_ns();
+    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
+        let count = &mut |what| *outcome.counts.entry(what).or_default() += 1;
+        if let Err(text) = startup::check(seed, options.bugs, count) {
+            outcome.verdict = Verdict::Fail { checker: startup::CHECKER.into(), text };
+        }
+    }
     check_history(&mut outcome, evidence.seen(compacts), options.trace, options.spec == SpecChecks::Only);
     outcome.cpu_ns += thread_cpu_ns() - before;
     let (recorded, diverged) = recorded.unzip();

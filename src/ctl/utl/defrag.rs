@@ -1,4 +1,4 @@
-//! `defrag`: defragments the backend file of a stopped etcd. detcd's own checkpoints are written without free space.
+//! `defrag`: defragments the backend file of a stopped etcd. detcd's own files are written without free space.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use detcd_core::checkpoint::snap;
+use detcd_driver::startup::wal_dir;
 
 use super::lock::lock;
-use super::log;
+use super::{FILES, log};
 use crate::cli::Exit;
-use crate::data_dir::{files, wal_dir};
+use crate::data_dir::files;
 use crate::go::describe;
 
 /// Defragments the storage of the etcd
@@ -36,10 +37,12 @@ impl DefragArgs {
             return Err(failed(describe("stat", &path, &std::io::ErrorKind::NotFound.into())));
         }
         log("info", "defragmenting", &fields);
-        wal_dir::check_snaps(&folder).map_err(failed)?;
+        wal_dir::check_snaps(FILES, &folder).map_err(failed)?;
         if has_backend {
             let _lock = lock(&path, timeout)?;
-            defragment(&snaps, &path).map_err(failed)?;
+            if !FILES.is_stop_copy(&path) {
+                defragment(&snaps, &path).map_err(failed)?;
+            }
         }
         log("info", "finished defragmenting directory", &fields);
         Ok(())
@@ -56,7 +59,7 @@ fn is_of_detcd(folder: &Path) -> bool {
 }
 
 fn defragment(snaps: &Path, path: &Path) -> Result<(), String> {
-    let found = files::inspect(path)?;
+    let found = FILES.inspect(path)?;
     if found.has_unknown_data {
         return Err(files::unknown_data(path));
     }

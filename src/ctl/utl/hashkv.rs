@@ -28,6 +28,8 @@ impl HashKvArgs {
             return Err(Exit::error(format!("accepts 1 arg(s), received {}", self.words.len())));
         };
         let path = Path::new(file);
+        // Before the lock, which a running member would never release.
+        files::check_content(path).map_err(Exit::error)?;
         let _lock = lock(path, timeout)?;
         let loaded = files::load(path).map_err(Exit::error)?;
         let found = loaded.view.keyspace.hash_kv(self.rev).map_err(|error| {

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use detcd_core::checkpoint::snap;
+use detcd_driver::startup::{import, restored};
 
-use super::{log, log_folder};
+use super::{FILES, log, log_folder};
 use crate::cli::Exit;
-use crate::data_dir::{files, import};
 
 /// Makes a data directory from that of a stopped etcd member, 3.4 to 3.7
 ///
@@ -33,20 +33,12 @@ impl ImportArgs {
 
     fn import(&self) -> Result<(), String> {
         let (from, to) = (&self.from_data_dir, &self.data_dir);
-        if !files::is_empty_or_absent(to) {
-            return Err(format!("data-dir {:?} not empty or could not be read", to.display().to_string()));
-        }
+        restored::require_empty(FILES, to)?;
         let wals = self.from_wal_dir.clone().unwrap_or_else(|| log_folder(from));
-        let source = import::read(&from.join(snap::FOLDER), &wals, log)?;
+        let source = import::read(FILES, &from.join(snap::FOLDER), &wals)?;
         let fields = serde_json::json!({ "from": from, "data-dir": to, "index": source.index() });
         log("info", "importing data directory", &fields);
-        let (snaps, wals) = (to.join(snap::FOLDER), to.join("member/wal"));
-        files::make_folder(&snaps)?;
-        files::make_folder(&wals)?;
-        drop(source.write(&snaps, &wals)?);
-        for folder in [to.join("member"), to.clone()] {
-            files::sync_folder(&folder)?;
-        }
+        source.write_to(FILES, to)?;
         log("info", "imported data directory", &fields);
         Ok(())
     }

@@ -12,14 +12,15 @@ use clap::Args;
 use detcd_core::checkpoint::{Inspected, Loaded, snap};
 use detcd_core::version::Version;
 use detcd_core::wal::{FOUNDING_TERM, Replayed};
+use detcd_driver::startup::wal_dir;
 use detcd_proto::Message as _;
 use detcd_proto::etcdserverpb::InternalRaftRequest;
 use serde_json::json;
 
 use super::lock::lock;
-use super::{log, log_folder};
+use super::{FILES, log, log_folder};
 use crate::cli::Exit;
-use crate::data_dir::{files, wal_dir};
+use crate::data_dir::files;
 use crate::go::{self, describe};
 
 const AFTER_HELP: &str = "\
@@ -68,7 +69,7 @@ impl MigrateArgs {
         let target = parse_target(target).map_err(Exit::bad_args)?;
         let backend = folder.join(snap::FOLDER).join(snap::BACKEND);
         fs::metadata(&backend).map_err(|error| Exit::error(describe("stat", &backend, &error)))?;
-        wal_dir::check_snaps(folder).map_err(Exit::error)?;
+        wal_dir::check_snaps(FILES, folder).map_err(Exit::error)?;
         // detcd locks the directory, etcd the file.
         let _locks = (lock(folder, timeout)?, lock(&backend, timeout)?);
         self.migrate(folder, &backend, target).map_err(Exit::error)
@@ -87,7 +88,7 @@ impl MigrateArgs {
         }
         let steps = steps(current, target).and_then(|steps| {
             if target < current {
-                check_log(&files::replay(&log_folder(folder))?, target)?;
+                check_log(&FILES.replay(&log_folder(folder))?, target)?;
             }
             Ok(steps)
         });
@@ -143,7 +144,7 @@ fn short(version: Version) -> String {
 
 /// The state in the backend file, or in a newer checkpoint of detcd.
 fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
-    let held = if files::has_backend(snaps) { files::locate(backend)?.index } else { 0 };
+    let held = if files::has_backend(snaps) { FILES.locate(backend)?.index } else { 0 };
     let names = fs::read_dir(snaps).map_err(|error| describe("open", snaps, &error))?;
     let images = names.flatten().filter_map(|name| snap::parse_image_name(name.file_name().to_str()?));
     // Only detcd's checkpoints have checksums.
@@ -152,9 +153,11 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
         Some(index) => {
             let path = snaps.join(snap::image_name(index));
             files::check_sums(&path, &snaps.join(snap::sums_name(index)))?;
-            files::inspect(&path)
+            FILES.inspect(&path)
         }
-        None if files::has_backend(snaps) => files::inspect(backend),
+        None if files::has_backend(snaps) => {
+            files::check_content(backend).and_then(|()| FILES.inspect(backend))
+        }
         None => unwritten_state(&snaps.with_file_name("wal")),
     }
 }
@@ -162,7 +165,7 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
 /// The state before the log's first entry, for a member that has not written a checkpoint yet. Every server that starts on it
 /// reads the whole log. Its storage version is that of the cluster.
 fn unwritten_state(wals: &Path) -> Result<Inspected, String> {
-    let log = files::replay(wals)?;
+    let log = FILES.replay(wals)?;
     if log.entries.first().is_none_or(|first| first.index != 1) {
         return Err("there is no checkpoint, and the log lacks its first entries".to_owned());
     }

@@ -16,6 +16,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use detcd_core::{Line, line};
+use detcd_driver::Level;
+use detcd_driver::startup::{Files, wal_dir};
 use detcd_runtime_tokio::clock;
 use serde_json::Value;
 
@@ -23,7 +26,7 @@ use super::context::Words;
 use super::print::Format;
 use super::{completion, version};
 use crate::cli::{error_line, finish, follow_cobra, names_first, refuse, write_out};
-use crate::data_dir::wal_dir;
+use crate::data_dir::files;
 use crate::go;
 use crate::logging::console_line;
 
@@ -88,7 +91,21 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
 
 /// The folder of a data directory's log. Warns if the directory is a copy that links to the log of its original.
 fn log_folder(data_dir: &Path) -> PathBuf {
-    wal_dir::log_of(data_dir, |why| log("warn", &why, &serde_json::json!({ "data-dir": data_dir })))
+    wal_dir::log_of(FILES, data_dir, |why| log("warn", &why, &serde_json::json!({ "data-dir": data_dir })))
+}
+
+/// The machine's files, with this tool's log.
+const FILES: Files = Files { log: &log_line, ..files::FILES };
+
+fn log_line(level: Level, line: &Line) {
+    let json = |value: &line::Value| match value {
+        line::Value::Number(number) => Value::from(*number),
+        line::Value::Switch(is_on) => Value::from(*is_on),
+        line::Value::Word(text) | line::Value::Text(text) => Value::from(text.as_str()),
+        line::Value::List(items) => Value::from(items.as_slice()),
+    };
+    let fields = line.fields.iter().map(|(name, value)| (*name, json(value))).collect();
+    log(if level < Level::Warn { "info" } else { "warn" }, &line.message, &fields);
 }
 
 /// Prints a log line in etcdutl's format to standard error.

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use detcd_core::ClusterId;
 use detcd_core::checkpoint::{new_cluster, snap};
+use detcd_driver::startup::restored;
 
-use super::log;
+use super::{FILES, log};
 use crate::cli::Exit;
-use crate::data_dir::{files, restored};
+use crate::data_dir::files;
 use crate::urls::{self, bootstrap};
 
 /// Restores an etcd member snapshot to an etcd directory
@@ -91,19 +92,12 @@ impl RestoreArgs {
         let me = me.ok_or("this member is not in --initial-cluster")?;
         let folder = or(&self.data_dir, || PathBuf::from(format!("{}.etcd", self.name)));
         let wals = or(&self.wal_dir, || folder.join("member/wal"));
-        if !files::is_empty_or_absent(&folder) {
-            return Err(format!(
-                "data-dir {:?} not empty or could not be read",
-                folder.display().to_string()
-            ));
-        }
-        if wals.exists() {
-            return Err(format!("wal-dir {:?} exists", wals.display().to_string()));
-        }
+        restored::check(FILES, &folder, &wals)?;
         let snaps = folder.join(snap::FOLDER);
         let fields =
             serde_json::json!({ "path": file, "wal-dir": wals, "data-dir": folder, "snap-dir": snaps });
         log("info", "restoring snapshot", &fields);
+        files::check_content(file)?;
         if !self.skip_hash_check {
             files::check_digest(file)?;
         }
@@ -123,7 +117,7 @@ impl RestoreArgs {
             format!("cannot skip {} revisions: the revision would overflow", skip.unwrap_or_default())
         })?;
 
-        restored::write_state(bootstrap, &snaps)?.write(&folder, &wals)?;
+        restored::write(FILES, bootstrap, &folder, &wals)?;
         log("info", "restored snapshot", &fields);
         Ok(())
     }

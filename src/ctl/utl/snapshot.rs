@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 
-use super::restore;
+use super::{FILES, restore};
 use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
@@ -43,7 +43,8 @@ impl StatusArgs {
         };
         let path = Path::new(file);
         fs::metadata(path).map_err(|error| Exit::error(describe("stat", path, &error)))?;
-        let found = files::inspect(path).map_err(|why| {
+        files::check_content(path).map_err(Exit::error)?;
+        let found = FILES.inspect(path).map_err(|why| {
             Exit::error(format!("snapshot file integrity check failed. 1 errors found.\n{why}"))
         })?;
         files::check_end(path).map_err(Exit::error)?;

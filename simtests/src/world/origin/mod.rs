@@ -2,7 +2,10 @@
 //!
 //! Backend files, logs and snapshots come from the functions that `etcdutl` calls, in the same order, so a run starts
 //! with the same bytes that users start with.
+mod etcd;
 mod past;
+
+pub use etcd::StoppedEtcd;
 
 use self::past::{DISKS, PastLog};
 use crate::plan::origin::{Origin, Past};
@@ -117,7 +120,7 @@ fn conf_state(members: &[Member]) -> ConfState {
     ConfState { voters, ..ConfState::default() }
 }
 
-fn initial(view: &View) -> InitialStore {
+pub fn initial(view: &View) -> InitialStore {
     let pairs = view.keyspace.range(&KeyRange::all(), 0).map(|record| messages::key_value(record.to_kv()));
     InitialStore {
         revision: view.keyspace.revision(),

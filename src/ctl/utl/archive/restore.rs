@@ -5,11 +5,12 @@ use clap::Args;
 use detcd_archive::ChainId;
 use detcd_archive::restore::{Notice, Request, Restored, Target, restore};
 use detcd_core::checkpoint::Image;
+use detcd_driver::startup::restored::SKIP;
 use serde_json::json;
 
 use super::{Source, counted, describe, point_json, time};
 use crate::cli::{Exit, error_line, shell_word, write_out};
-use crate::data_dir::{files, restored::SKIP};
+use crate::data_dir::files;
 use crate::go::format_time;
 
 /// Saves the state of a moment as a snapshot file, for `snapshot restore`

@@ -3,56 +3,65 @@
 //! `etcdutl import` writes to another directory; the server converts its own data directory ([`in_place`]).
 mod in_place;
 
-pub use in_place::{backend_file, in_place};
+pub(super) use in_place::in_place;
 
-use super::files;
-use crate::go::{describe, human_size};
+use super::{
+    Access, Files, OpenFile,
+    text::{describe, human_size},
+};
+use crate::Level;
 use detcd_core::{
-    Member,
+    Line, Member, SeededBug,
     checkpoint::{Image, Loaded, MemberFiles, adopt, is_v2_write, snap},
     version::{PEER_MIN, Version},
     wal::Replayed,
 };
 use detcd_proto::raftpb;
-use rustix::fs::{FlockOperation, flock, statvfs};
-use serde_json::json;
 use std::{
-    fs::{self, File},
+    io,
     path::{Path, PathBuf},
 };
-
-/// Writes a log line: level, message, fields.
-pub type Log = fn(&str, &str, &serde_json::Value);
 
 /// The state of an etcd member.
 pub struct StoppedMember {
     founding: MemberFiles,
     me: u64,
     /// Keeps etcd from starting during the import.
-    lock: File,
+    lock: Box<dyn OpenFile>,
 }
 
 /// Reads a stopped member.
-pub fn read(snaps: &Path, wals: &Path, log: Log) -> Result<StoppedMember, String> {
-    let lock = lock(&snaps.join(snap::BACKEND))?;
-    let replayed = files::replay(wals)?;
-    let loaded = newest_state(snaps, &replayed, log)?;
-    let newest = newest_snapshot(snaps, loaded.log_position.index, log)?;
+pub fn read(fs: Files, snaps: &Path, wals: &Path) -> Result<StoppedMember, String> {
+    let backend = snaps.join(snap::BACKEND);
+    let lock = lock(fs, &backend)?.map_err(|error| {
+        format!(
+            "the file system cannot lock {}: {error}. A running etcd would go unnoticed: stop the member, copy its data \
+             directory to a local disk, and import that",
+            backend.display()
+        )
+    })?;
+    let replayed = fs.replay(wals)?;
+    let loaded = newest_state(fs, snaps, &replayed)?;
+    let newest = newest_snapshot(fs, snaps, loaded.log_position.index)?;
     let document = newest.as_ref().and_then(|snapshot| snapshot.data.as_deref());
     if document.is_some_and(snap::has_v2_keys) || replayed.entries.iter().any(is_v2_write) {
-        let fields = json!({ "path": snaps });
-        log("warn", "keys of the v2 API are not imported", &fields);
+        fs.log(Level::Warn, Line::new("keys of the v2 API are not imported").text("path", snaps.display()));
     }
     let founding = adopt(loaded, &replayed, newest.as_ref())?;
     Ok(StoppedMember { founding, me: replayed.metadata.node_id, lock })
 }
 
-/// Locks a backend file as a running etcd does.
-fn lock(backend: &Path) -> Result<File, String> {
-    let file = files::open(backend)?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| format!("{} is in use: stop the member first", backend.display()))?;
-    Ok(file)
+/// Locks a backend file as a running etcd does. The inner error: the file system cannot lock.
+fn lock(fs: Files, backend: &Path) -> Result<io::Result<Box<dyn OpenFile>>, String> {
+    // NFS locks only files that are open for writing, and the source of an import may be read-only.
+    let file = fs.open(backend, Access::Append).or_else(|_| fs.open(backend, Access::Read));
+    let file = file.map_err(|error| describe("open", backend, &error))?;
+    match file.try_lock() {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Err(format!("{} is in use: stop the member first", backend.display()))
+        }
+        locked => Ok(locked.map(|()| file)),
+    }
 }
 
 impl StoppedMember {
@@ -71,30 +80,39 @@ impl StoppedMember {
         members.filter(|member| member.id.0 != self.me).cloned().collect()
     }
 
+    /// Writes a new data directory.
+    pub fn write_to(self, fs: Files, data_dir: &Path) -> Result<(), String> {
+        let (snaps, wals) = (data_dir.join(snap::FOLDER), data_dir.join("member/wal"));
+        fs.make_folder(&snaps)?;
+        fs.make_folder(&wals)?;
+        self.write(fs, &snaps, &wals).map(drop)
+    }
+
     /// Writes a checkpoint and a log to two empty folders. Returns the lock of the etcd member's files.
-    pub fn write(self, snaps: &Path, wals: &Path) -> Result<File, String> {
+    fn write(self, fs: Files, snaps: &Path, wals: &Path) -> Result<Box<dyn OpenFile>, String> {
         let MemberFiles { view, log_position, segment, snap: (name, small) } = self.founding;
         if log_position.index > 0 {
             let path = snaps.join(snap::image_name(log_position.index));
             let image = Image::new(view, &log_position);
-            has_space(snaps, image.len() + (small.len() + segment.1.len()) as u64)?;
-            files::write_summed_image(&path, &snaps.join(snap::sums_name(log_position.index)), image)?;
-            files::write(&snaps.join(name), &small)?;
+            has_space(fs, snaps, image.len() + (small.len() + segment.1.len()) as u64)?;
+            fs.write_summed_image(&path, &snaps.join(snap::sums_name(log_position.index)), image)?;
+            fs.write(&snaps.join(name), &small)?;
         }
-        files::write(&snaps.join(snap::BACKEND), &[])?;
-        files::sync_folder(snaps)?;
+        fs.write(&snaps.join(snap::BACKEND), &[])?;
+        if !fs.bugs.has(SeededBug::ImportNoDirsync) {
+            fs.sync_folder(snaps)?;
+        }
         // The log comes last: a folder without a log is not a member yet.
         let (segment, bytes) = segment;
-        files::write(&wals.join(segment.file_name()), &bytes)?;
-        files::sync_folder(wals)?;
+        fs.write(&wals.join(segment.file_name()), &bytes)?;
+        fs.sync_folder(wals)?;
         Ok(self.lock)
     }
 }
 
 /// Checks the free space before writing, since other processes may need the rest of the disk.
-fn has_space(folder: &Path, wanted: u64) -> Result<(), String> {
-    let Ok(facts) = statvfs(folder) else { return Ok(()) };
-    let free = facts.f_bavail.saturating_mul(facts.f_frsize);
+fn has_space(fs: Files, folder: &Path, wanted: u64) -> Result<(), String> {
+    let Ok(free) = fs.free_bytes(folder) else { return Ok(()) };
     if wanted <= free {
         return Ok(());
     }
@@ -108,27 +126,29 @@ fn has_space(folder: &Path, wanted: u64) -> Result<(), String> {
 
 /// Loads the backend file, or a newer database: a snapshot that etcd received but had not installed yet, or a checkpoint of
 /// detcd.
-fn newest_state(snaps: &Path, replayed: &Replayed, log: Log) -> Result<Loaded, String> {
+fn newest_state(fs: Files, snaps: &Path, replayed: &Replayed) -> Result<Loaded, String> {
     let backend = snaps.join(snap::BACKEND);
-    // detcd's backend file is empty.
-    let located = files::has_backend(snaps).then(|| files::locate(&backend));
+    let located = fs.has_own_backend(snaps).then(|| fs.locate(&backend));
     let held = located.as_ref().and_then(|located| located.as_ref().ok()).map_or(0, |located| located.index);
     let starts: Vec<u64> = replayed.starts().map(|start| start.index).filter(|index| *index > held).collect();
     let mut images: Vec<u64> =
-        files::names(snaps)?.iter().filter_map(|name| snap::parse_image_name(name)).collect();
+        fs.names(snaps)?.iter().filter_map(|name| snap::parse_image_name(name)).collect();
     images.sort_unstable();
     for index in images.into_iter().rev().filter(|index| starts.contains(index)) {
         let (path, sums) = (snaps.join(snap::image_name(index)), snaps.join(snap::sums_name(index)));
         // Only detcd's checkpoints have checksums.
-        let is_sound = if sums.exists() { files::check_sums(&path, &sums) } else { Ok(()) };
-        match is_sound.and_then(|()| files::load(&path)) {
+        let is_sound = if fs.exists(&sums) { fs.check_sums(&path, &sums) } else { Ok(()) };
+        match is_sound.and_then(|()| fs.load(&path)) {
             Ok(loaded) => return Ok(loaded),
-            Err(why) => log("warn", "cannot read a checkpoint", &json!({ "path": path, "error": why })),
+            Err(why) => fs.log(
+                Level::Warn,
+                Line::new("cannot read a checkpoint").text("path", path.display()).text("error", why),
+            ),
         }
     }
     match located {
         Some(located) => {
-            located.and_then(|_| files::load(&backend)).map_err(|why| format!("{}: {why}", backend.display()))
+            located.and_then(|_| fs.load(&backend)).map_err(|why| format!("{}: {why}", backend.display()))
         }
         // Without a backend, the log has all entries from the first.
         None => Ok(Loaded::nothing(&replayed.metadata)),
@@ -136,8 +156,9 @@ fn newest_state(snaps: &Path, replayed: &Replayed, log: Log) -> Result<Loaded, S
 }
 
 /// The newest readable .snap file up to the backend's index.
-fn newest_snapshot(folder: &Path, upto: u64, log: Log) -> Result<Option<raftpb::Snapshot>, String> {
-    let mut found: Vec<(u64, PathBuf)> = files::names(folder)?
+fn newest_snapshot(fs: Files, folder: &Path, upto: u64) -> Result<Option<raftpb::Snapshot>, String> {
+    let mut found: Vec<(u64, PathBuf)> = fs
+        .names(folder)?
         .iter()
         .filter_map(|name| {
             let (_, index) = snap::parse_name(name)?;
@@ -146,12 +167,12 @@ fn newest_snapshot(folder: &Path, upto: u64, log: Log) -> Result<Option<raftpb::
         .collect();
     found.sort();
     for (_, path) in found.iter().rev() {
-        let bytes = fs::read(path).map_err(|error| describe("read", path, &error))?;
+        let bytes = fs.read(path).map_err(|error| describe("read", path, &error))?;
         match snap::decode(&bytes) {
             Ok(snapshot) => return Ok(Some(snapshot)),
             Err(damage) => {
-                let fields = json!({ "path": path, "error": damage.to_string() });
-                log("warn", "failed to read a snap file", &fields);
+                let line = Line::new("failed to read a snap file").text("path", path.display());
+                fs.log(Level::Warn, line.text("error", damage));
             }
         }
     }

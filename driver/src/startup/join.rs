@@ -1,40 +1,56 @@
 //! Joining an existing cluster: finds this member's ID in it and checks versions. Errors have etcd's texts.
-use super::Settings;
-use crate::urls;
+use super::{Asker, Host, Remote};
+use crate::Versions;
 use detcd_core::{
-    ClusterId, Member, MemberId,
+    ClusterId, Member, MemberId, Span,
     version::{self, CLUSTER_MIN, PEER_MIN, SERVER, Version},
 };
-use detcd_driver::Versions;
-use detcd_runtime_tokio::net::{self, Asker, Dialer, Remote};
+use futures_util::{
+    StreamExt as _,
+    future::{Either, select},
+    stream::FuturesUnordered,
+};
+use std::path::Path;
 
-impl Settings {
-    /// Asks the cluster for this member's ID; `None` for a member of a new cluster. A member without its log has lost its
-    /// votes, so a new cluster that already knows it rejects it.
-    pub async fn identity(&self, dialer: &Dialer) -> Result<Option<(MemberId, ClusterId)>, String> {
-        if self.initial_cluster_is_new {
-            let listed = self.bootstrap()?;
-            let me = listed.iter().find(|member| member.name == self.name);
-            let me = me.expect("bootstrap made sure that this member is listed").id;
-            let remote = net::cluster_at(&self.others(&listed), Asker::Founder, dialer).await;
-            let is_known = |member: &Member| member.id == me && !member.client_urls.is_empty();
-            if let Ok(remote) = remote {
-                if let Some(lost) = remote.members.iter().find(|member| is_known(member)) {
-                    return Err(self.already_bootstrapped(lost, &remote));
-                }
+/// How long the other peers get after the first member list. That one may be from a member that lags.
+pub const LATE_ANSWERS: Span = Span::millis(100);
+
+/// The flags of a member that has no WAL.
+pub struct Joining {
+    pub name: String,
+    /// `--initial-cluster`, with this member.
+    pub listed: Vec<Member>,
+    /// `--initial-cluster-state=new`
+    pub is_new: bool,
+    pub max_learners: u64,
+}
+
+impl Joining {
+    /// Asks the cluster for this member's ID; `None` for a member of a new cluster.
+    pub(super) async fn identity(
+        &self,
+        host: &dyn Host,
+        data_dir: &Path,
+    ) -> Result<Option<(MemberId, ClusterId)>, String> {
+        if self.is_new {
+            let me = self.listed.iter().find(|member| member.name == self.name);
+            let me = me.expect("the flags were checked: this member is listed").id;
+            if let Ok((remote, later)) = member_lists(host, &self.others(), Asker::Founder).await {
+                reject_lost(me, &remote, &later, data_dir)?;
                 let others = others_of(&remote, me);
-                reject_old_members(others.len(), &net::versions(&others, Asker::Founder, dialer).await)?;
+                reject_old_members(others.len(), &host.versions(&others, Asker::Founder).await)?;
             }
             return Ok(None);
         }
-        let listed = self.listed()?;
-        let remote = net::cluster_at(&self.others(&listed), Asker::Joiner, dialer).await;
-        let remote = remote.map_err(|why| format!("cannot fetch cluster info from peer urls: {why}"))?;
+        let lists = member_lists(host, &self.others(), Asker::Joiner).await;
+        let (remote, later) =
+            lists.map_err(|why| format!("cannot fetch cluster info from peer urls: {why}"))?;
         let me = self
-            .place_in(&listed, &remote)
+            .place_in(&remote, |one, other| host.are_same_urls(one, other))
             .map_err(|why| format!("error validating peerURLs {}: {why}", describe(&remote)))?;
+        reject_lost(me, &remote, &later, data_dir)?;
         let others = others_of(&remote, me);
-        let versions = net::versions(&others, Asker::Joiner, dialer).await;
+        let versions = host.versions(&others, Asker::Joiner).await;
         reject_old_members(others.len(), &versions)?;
         if !are_compatible(versions.iter().map(|(_, version)| version.cluster.as_str())) {
             return Err("incompatible with current running cluster".to_string());
@@ -46,37 +62,25 @@ impl Settings {
         Ok(Some((me, remote.cluster)))
     }
 
-    /// The error for a member that the cluster knows, but whose data directory has lost its votes and entries.
-    fn already_bootstrapped(&self, lost: &Member, remote: &Remote) -> String {
-        let others = remote.members.iter().filter(|member| member.id != lost.id);
-        let endpoints: Vec<&str> =
-            others.filter_map(|member| member.client_urls.first()).map(String::as_str).collect();
-        format!(
-            "member {} has already been bootstrapped, and {} has none of its data. If the data is lost, the others have it: \
-             `etcdctl --endpoints={} member replace {} {} --remove-first` prints the settings with which this member joins \
-             again",
-            lost.id,
-            self.data_dir.display(),
-            endpoints.join(","),
-            lost.id,
-            lost.peer_urls.join(",")
-        )
-    }
-
     /// The peer URLs of the other members.
-    fn others(&self, listed: &[Member]) -> Vec<String> {
-        let others = listed.iter().filter(|member| member.name != self.name);
+    fn others(&self) -> Vec<String> {
+        let others = self.listed.iter().filter(|member| member.name != self.name);
         others.flat_map(|member| member.peer_urls.iter().cloned()).collect()
     }
 
     /// This member's ID in the cluster. The cluster must have exactly the listed members, compared by URL.
-    fn place_in(&self, listed: &[Member], remote: &Remote) -> Result<MemberId, String> {
+    fn place_in(
+        &self,
+        remote: &Remote,
+        are_same: impl Fn(&[String], &[String]) -> bool,
+    ) -> Result<MemberId, String> {
+        let listed = &self.listed;
         if remote.members.len() != listed.len() {
             return Err("member count is unequal".to_string());
         }
         let mut me = None;
         for member in &remote.members {
-            let Some(local) = listed.iter().find(|local| urls::same(&local.peer_urls, &member.peer_urls))
+            let Some(local) = listed.iter().find(|local| are_same(&local.peer_urls, &member.peer_urls))
             else {
                 let (id, urls) = (member.id, member.peer_urls.join(" "));
                 return Err(format!(
@@ -90,6 +94,65 @@ impl Settings {
         // Two members can match the same entry.
         me.ok_or_else(|| format!("PeerURLs: no match found for local member {:?}", self.name))
     }
+}
+
+/// Asks all URLs for the member list. Returns the first, and those that arrive soon after it. Errors have etcd's texts.
+async fn member_lists(
+    host: &dyn Host,
+    urls: &[String],
+    asker: Asker,
+) -> Result<(Remote, Vec<Remote>), &'static str> {
+    let mut pending: FuturesUnordered<_> = urls.iter().map(|url| host.members(url, asker)).collect();
+    let (mut timeout, mut lists, mut is_empty) = (host.sleep(asker.wait_max(urls.len())), Vec::new(), false);
+    while let Either::Left((Some(answer), _)) = select(pending.next(), &mut timeout).await {
+        match answer {
+            Some(remote) if remote.members.is_empty() => is_empty = true,
+            Some(remote) => {
+                if lists.is_empty() {
+                    timeout = host.sleep(LATE_ANSWERS);
+                }
+                lists.push(remote);
+            }
+            None => {}
+        }
+    }
+    if !lists.is_empty() {
+        Ok((lists.remove(0), lists))
+    } else if is_empty {
+        Err("failed to get raft cluster member(s) from the given URLs")
+    } else {
+        Err("could not retrieve cluster information from the given URLs")
+    }
+}
+
+/// Fails if any peer knows client URLs of this member. The member has published them through its WAL then, and without that
+/// WAL it has lost its votes and entries.
+fn reject_lost(me: MemberId, first: &Remote, later: &[Remote], data_dir: &Path) -> Result<(), String> {
+    for remote in [first].into_iter().chain(later) {
+        if let Some(lost) =
+            remote.members.iter().find(|member| member.id == me && !member.client_urls.is_empty())
+        {
+            return Err(already_bootstrapped(lost, remote, data_dir));
+        }
+    }
+    Ok(())
+}
+
+/// The error for a member that the cluster knows, but whose data directory has lost its votes and entries.
+fn already_bootstrapped(lost: &Member, remote: &Remote, data_dir: &Path) -> String {
+    let others = remote.members.iter().filter(|member| member.id != lost.id);
+    let endpoints: Vec<&str> =
+        others.filter_map(|member| member.client_urls.first()).map(String::as_str).collect();
+    format!(
+        "member {} has already been bootstrapped, and {} has none of its data. If the data is lost, the others have it: \
+             `etcdctl --endpoints={} member replace {} {} --remove-first` prints the settings with which this member joins \
+             again",
+        lost.id,
+        data_dir.display(),
+        endpoints.join(","),
+        lost.id,
+        lost.peer_urls.join(",")
+    )
 }
 
 fn others_of(remote: &Remote, me: MemberId) -> Vec<Member> {
@@ -140,10 +203,6 @@ fn describe(remote: &Remote) -> String {
 mod tests {
     use super::*;
 
-    fn settings(args: &[&str]) -> Settings {
-        Settings::from_args(args).unwrap()
-    }
-
     fn member(id: u64, port: u16) -> Member {
         Member {
             id: MemberId(id),
@@ -156,20 +215,16 @@ mod tests {
 
     #[test]
     fn a_joining_member_finds_its_id_by_its_urls() {
-        let settings = settings(&[
-            "--name=b",
-            "--initial-cluster-state=existing",
-            "--initial-advertise-peer-urls=http://127.0.0.1:2",
-            "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2",
-        ]);
-        let listed = settings.listed().unwrap();
+        let listed =
+            vec![Member { name: "a".into(), ..member(1, 1) }, Member { name: "b".into(), ..member(2, 2) }];
+        let joining = Joining { name: "b".into(), listed, is_new: false, max_learners: 1 };
         let place =
-            |members: Vec<Member>| settings.place_in(&listed, &Remote { cluster: ClusterId(7), members });
+            |members| joining.place_in(&Remote { cluster: ClusterId(7), members }, |one, other| one == other);
         assert_eq!(place(vec![member(10, 2), member(11, 1)]), Ok(MemberId(10)));
         assert_eq!(place(vec![member(10, 2)]), Err("member count is unequal".to_string()));
         let why = "PeerURLs: no match found for existing member (b, [http://127.0.0.1:9]), last resolver error (<nil>)";
         assert_eq!(place(vec![member(10, 2), member(11, 9)]), Err(why.to_string()));
-        assert_eq!(settings.others(&listed), ["http://127.0.0.1:1"]);
+        assert_eq!(joining.others(), ["http://127.0.0.1:1"]);
     }
 
     #[test]
@@ -181,7 +236,7 @@ mod tests {
             Member { client_urls: client(7), ..member(12, 3) },
         ];
         let remote = Remote { cluster: ClusterId(7), members };
-        let text = settings(&["--data-dir=/d"]).already_bootstrapped(&remote.members[0], &remote);
+        let text = reject_lost(MemberId(10), &remote, &[], Path::new("/d")).unwrap_err();
         assert!(
             text.starts_with("member a has already been bootstrapped, and /d has none of its data. "),
             "{text}"

@@ -5,24 +5,24 @@
 mod links;
 mod owner;
 
-pub use links::{point, relink};
+pub(super) use links::{point, relink};
 
-use super::files::{self, sync_folder};
-use crate::{cli::shell_word, go::describe};
+use super::{
+    Files, self_restore,
+    text::{describe, shell_word},
+};
+use crate::Level;
 use detcd_core::{
+    Line,
     checkpoint::{Located, snap},
     wal::SegmentName,
 };
-use detcd_runtime_tokio::disk::make_folder;
 use links::{LOG, Location, ResolvedFolder, canonical, follow, place};
 use owner::{Other, is_same};
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 /// The name of the imported log's folder if `member/wal` is a symbolic link.
-pub const IMPORTED: &str = "imported";
+pub(super) const IMPORTED: &str = "imported";
 /// The folder for etcd's log after an import, in the dedicated directory.
 const ASIDE: &str = "before-import";
 /// Temporary names of the folders with the old and the new log while they change places.
@@ -45,16 +45,16 @@ enum Choice {
 ///
 /// Returns whether `member/wal` leads to the log of another data directory, which `given` replaces. Locking the directory
 /// can remove the evidence, so this comes first.
-pub fn check(data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
-    choose(data_dir, given, false)?;
-    Ok(matches!(follow(data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
+pub(super) fn check(fs: Files, data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
+    choose(fs, data_dir, given, false)?;
+    Ok(matches!(follow(fs, data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
 }
 
 /// Fails if `member/snap` leads to the checkpoints of another data directory.
-pub fn check_snaps(data_dir: &Path) -> Result<(), String> {
-    match follow(data_dir, snap::FOLDER)? {
+pub fn check_snaps(fs: Files, data_dir: &Path) -> Result<(), String> {
+    match follow(fs, data_dir, snap::FOLDER)? {
         Some(ResolvedFolder { folder, place: Location::Other(other) }) => {
-            Err(of_copy(data_dir, snap::FOLDER, &folder, &other))
+            Err(of_copy(fs, data_dir, snap::FOLDER, &folder, &other))
         }
         _ => Ok(()),
     }
@@ -63,68 +63,75 @@ pub fn check_snaps(data_dir: &Path) -> Result<(), String> {
 /// Links `member/wal` to the given directory. The caller has locked the data directory.
 ///
 /// Fails if the log of this member is elsewhere or missing, or if that of another one is there. `is_copy`: from [`check`].
-pub fn dedicate(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<(), String> {
+pub(super) fn dedicate(
+    fs: Files,
+    data_dir: &Path,
+    given: Option<&Path>,
+    is_copy: bool,
+) -> Result<(), String> {
     let link = data_dir.join(LOG);
-    let dedicated = match choose(data_dir, given, is_copy)? {
+    let dedicated = match choose(fs, data_dir, given, is_copy)? {
         Choice::Stay => return Ok(()),
-        Choice::Exchange { dedicated, imported } => return exchange_logs(data_dir, &dedicated, imported),
+        Choice::Exchange { dedicated, imported } => return exchange_logs(fs, data_dir, &dedicated, imported),
         Choice::Keep(folder) => folder,
         Choice::Link(given) => {
-            let text = |error: io::Error| error.to_string();
-            make_folder(&given).map_err(text)?;
-            make_folder(&data_dir.join("member")).map_err(text)?;
-            let dedicated = fs::canonicalize(&given).map_err(|error| describe("open", &given, &error))?;
-            if !link.is_symlink() {
-                if canonical(&link)?.as_ref() == Some(&dedicated) {
+            fs.make_folder(&given)?;
+            fs.make_folder(&data_dir.join("member"))?;
+            let dedicated = fs.canonicalize(&given).map_err(|error| describe("open", &given, &error))?;
+            if !fs.is_symlink(&link) {
+                if canonical(fs, &link)?.as_ref() == Some(&dedicated) {
                     return Ok(());
                 }
-                files::remove(&link, fs::remove_dir)?;
+                fs.remove_folder(&link)?;
             }
             dedicated
         }
     };
-    if point(data_dir, &link, &dedicated)? {
-        sync_folder(&data_dir.join("member"))?;
-        tracing::info!(path = %link.display(), "wal-dir" = %dedicated.display(), "linked the dedicated WAL directory");
+    if point(fs, data_dir, &link, &dedicated)? {
+        let line = Line::new("linked the dedicated WAL directory").text("path", link.display());
+        fs.log(Level::Info, line.text("wal-dir", dedicated.display()));
     }
     Ok(())
 }
 
 /// Names this data directory as the owner of its folders that lie outside. A copy of it cannot use them then.
-pub fn claim(data_dir: &Path) -> Result<(), String> {
+pub(super) fn claim(fs: Files, data_dir: &Path) -> Result<(), String> {
     for name in [LOG, snap::FOLDER] {
-        let Some(ResolvedFolder { folder, place: Location::Outside }) = follow(data_dir, name)? else {
+        let Some(ResolvedFolder { folder, place: Location::Outside }) = follow(fs, data_dir, name)? else {
             continue;
         };
-        if let Err(error) = owner::claim(data_dir, &folder) {
+        if let Err(error) = owner::claim(fs, data_dir, &folder) {
             // A member with a full disk starts anyway.
-            tracing::warn!(error, "a copy of this data directory would use the same log");
+            fs.log(
+                Level::Warn,
+                Line::new("a copy of this data directory would use the same log").text("error", error),
+            );
         }
     }
     Ok(())
 }
 
 /// The folder that `member/wal` or `member/snap` leads to. In a copy of a data directory it is not that of the original.
-pub fn own_folder(data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
-    let found = follow(data_dir, name)?.filter(|found| !matches!(found.place, Location::Other(_)));
+pub(super) fn own_folder(fs: Files, data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
+    let found = follow(fs, data_dir, name)?.filter(|found| !matches!(found.place, Location::Other(_)));
     Ok(found.map(|found| found.folder))
 }
 
 /// Links `member/wal` to the log that a restore has made elsewhere. The restored directory may still be copied into place: the
 /// first start gets the log.
-pub fn link_restored(data_dir: &Path, log: &Path) -> Result<(), String> {
+pub(super) fn link_restored(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     let link = data_dir.join(LOG);
-    if link.exists() {
+    if fs.exists(&link) {
         return Ok(());
     }
-    let log = fs::canonicalize(log).map_err(|error| describe("open", log, &error))?;
-    point(data_dir, &link, &log)?;
-    if let Location::Inside = place(data_dir, LOG, &log) { Ok(()) } else { owner::offer(&log) }
+    let log = fs.canonicalize(log).map_err(|error| describe("open", log, &error))?;
+    point(fs, data_dir, &link, &log)?;
+    if let Location::Inside = place(fs, data_dir, LOG, &log) { Ok(()) } else { owner::offer(fs, &log) }
 }
 
 /// The log of a stopped member, for tools that only read it.
-pub fn log_of(data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
-    match follow(data_dir, LOG) {
+pub fn log_of(fs: Files, data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
+    match follow(fs, data_dir, LOG) {
         Ok(Some(found)) => {
             if let Location::Other(other) = found.place {
                 warn(format!("{} is the log of {}", found.folder.display(), name_of(&other)));
@@ -135,31 +142,31 @@ pub fn log_of(data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
     }
 }
 
-fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice, String> {
-    check_snaps(data_dir)?;
+fn choose(fs: Files, data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice, String> {
+    check_snaps(fs, data_dir)?;
     let link = data_dir.join(LOG);
-    let (own, others) = match follow(data_dir, LOG)? {
+    let (own, others) = match follow(fs, data_dir, LOG)? {
         Some(ResolvedFolder { folder, place: Location::Other(other) }) => (None, Some((folder, other))),
         Some(ResolvedFolder { place: Location::Outside, .. }) if is_copy => (None, None),
         found => (found.map(|found| found.folder), None),
     };
     let refuse = |others: Option<(PathBuf, Other)>| match others {
-        Some((folder, other)) => Err(of_copy(data_dir, LOG, &folder, &other)),
+        Some((folder, other)) => Err(of_copy(fs, data_dir, LOG, &folder, &other)),
         None => Ok(()),
     };
     let keep = |own: Option<PathBuf>| {
-        if !link.is_symlink() {
+        if !fs.is_symlink(&link) {
             return Ok(Choice::Stay);
         }
-        check_log(data_dir, own.as_ref().unwrap_or(&link))?;
+        check_log(fs, data_dir, own.as_ref().unwrap_or(&link))?;
         Ok(own.map_or(Choice::Stay, Choice::Keep))
     };
     let Some(given) = given else {
         refuse(others)?;
         return keep(own);
     };
-    let is_used = own.as_deref().map_or(Ok(false), has_log)?;
-    if let Some(dedicated) = canonical(given)? {
+    let is_used = own.as_deref().map_or(Ok(false), |own| fs.has_log(own))?;
+    if let Some(dedicated) = canonical(fs, given)? {
         let is_import = |own: &PathBuf| {
             let name = own.strip_prefix(&dedicated).unwrap_or(Path::new("")).to_string_lossy();
             name.starts_with(IMPORTED) && !name.contains('/')
@@ -167,11 +174,11 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
         if is_used && own.as_ref().is_some_and(is_import) {
             return Ok(Choice::Exchange { dedicated, imported: own });
         }
-        if own.as_ref().is_some_and(|own| is_same(own, &dedicated)) && !dedicated.join(NEW).exists() {
+        if own.as_ref().is_some_and(|own| is_same(fs, own, &dedicated)) && !fs.exists(dedicated.join(NEW)) {
             return keep(own);
         }
-        let is_log = has_log(&dedicated)? || dedicated.join(NEW).exists();
-        if is_log && let Location::Other(other) = place(data_dir, LOG, &dedicated) {
+        let is_log = fs.has_log(&dedicated)? || fs.exists(dedicated.join(NEW));
+        if is_log && let Location::Other(other) = place(fs, data_dir, LOG, &dedicated) {
             return Err(match own.filter(|_| is_used) {
                 Some(own) => format!(
                     "--wal-dir {} is the log of {}, and that of {} is in {own}: start with `--wal-dir {own}`",
@@ -180,7 +187,7 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
                     data_dir.display(),
                     own = word(&own)
                 ),
-                None if !data_dir.join(snap::FOLDER).join(snap::BACKEND).exists() => format!(
+                None if !fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND)) => format!(
                     "--wal-dir {} is the log of {}: a new member needs an empty directory. If the other one no longer exists, \
                      `truncate -s 0 {}` lets this one continue the log",
                     given.display(),
@@ -188,17 +195,17 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
                     word(&dedicated.join(owner::FILE))
                 ),
                 None => {
-                    check_origin(data_dir, &dedicated)?;
-                    of_copy(data_dir, LOG, &dedicated, &other)
+                    check_origin(fs, data_dir, &dedicated)?;
+                    of_copy(fs, data_dir, LOG, &dedicated, &other)
                 }
             });
         }
-        if dedicated.join(NEW).exists() {
+        if fs.exists(dedicated.join(NEW)) {
             return Ok(Choice::Exchange { dedicated, imported: own });
         }
     }
     let place = own.as_deref().unwrap_or(&link);
-    match (is_used, has_log(given)?) {
+    match (is_used, fs.has_log(given)?) {
         (true, false) => {
             return Err(format!(
                 "the log of this member is in {from}, and --wal-dir names {to}: start without the flag, or move the files \
@@ -213,22 +220,22 @@ fn choose(data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice
                  `mv {0} {0}.old` or `mv {1} {1}.old`",
                 word(place),
                 word(given),
-                if are_equal(place, given)? { ", with the same content" } else { "" }
+                if are_equal(fs, place, given)? { ", with the same content" } else { "" }
             ));
         }
-        (false, true) => check_origin(data_dir, given)?,
+        (false, true) => check_origin(fs, data_dir, given)?,
         (false, false) => {
             refuse(others)?;
-            check_log(data_dir, given)?;
+            check_log(fs, data_dir, given)?;
         }
     }
     Ok(Choice::Link(given.to_path_buf()))
 }
 
 /// The error for a folder that belongs to the original of this data directory.
-fn of_copy(data_dir: &Path, name: &str, folder: &Path, other: &Other) -> String {
+fn of_copy(fs: Files, data_dir: &Path, name: &str, folder: &Path, other: &Other) -> String {
     let copy = data_dir.join(name);
-    let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same(path, data_dir));
+    let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same(fs, path, data_dir));
     format!(
         "{folder} belongs to {}{}. {} is a copy of that, or was moved from another disk. Stop the original and give the copy \
          files of its own: `rm -f {copy} && cp -a {folder} {copy}`, then start it{}. If the original no longer exists, \
@@ -255,27 +262,29 @@ fn word(path: &Path) -> String {
 }
 
 /// Whether two logs have the same files.
-fn are_equal(one: &Path, other: &Path) -> Result<bool, String> {
-    let names = segments(one)?;
-    let read = |folder: &Path, name| fs::read(folder.join(name)).ok();
-    Ok(names == segments(other)? && names.iter().all(|name| read(one, name) == read(other, name)))
+fn are_equal(fs: Files, one: &Path, other: &Path) -> Result<bool, String> {
+    let names = fs.segments(one)?;
+    let content = |folder: &Path, name: &SegmentName| fs.read(folder.join(name.file_name())).ok();
+    Ok(names == fs.segments(other)? && names.iter().all(|name| content(one, name) == content(other, name)))
 }
 
 /// Fails if a member has run on this data directory and its log is gone: the log's disk may not be mounted.
-fn check_log(data_dir: &Path, log: &Path) -> Result<(), String> {
-    if !data_dir.join(snap::FOLDER).join(snap::BACKEND).exists() || has_log(log)? {
+fn check_log(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
+    let has_run = fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND))
+        && !self_restore::is_unfinished(fs, data_dir);
+    if !has_run || fs.has_log(log)? {
         return Ok(());
     }
-    let place = fs::read_link(log).unwrap_or_else(|_| log.to_path_buf());
-    let moved = moved_log(data_dir, &place)?.map_or_else(String::new, |log| {
+    let place = fs.read_link(log).unwrap_or_else(|_| log.to_path_buf());
+    let moved = moved_log(fs, data_dir, &place)?.map_or_else(String::new, |log| {
         format!(
             " If the data directory was moved, its log is now in {0}: start with `--wal-dir {0}`.",
             word(&log)
         )
     });
     Err(format!(
-        "a member has run on {}, and its log is not in {}: is the disk mounted?{moved} If the member never served, empty both \
-         directories to start it again",
+        "a member has run on {}, and its log is not in {}: is the disk mounted?{moved} If the member never served, move the \
+         content of both directories aside to start it again",
         data_dir.display(),
         place.display()
     ))
@@ -283,18 +292,17 @@ fn check_log(data_dir: &Path, log: &Path) -> Result<(), String> {
 
 /// Fails if the data directory was restored from a snapshot that this log has no mark for: it is the log of another member, or
 /// of this one before the restore, and the snapshot would be ignored.
-fn check_origin(data_dir: &Path, log: &Path) -> Result<(), String> {
+fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     let snaps = data_dir.join(snap::FOLDER);
     let backend = snaps.join(snap::BACKEND);
-    if !files::has_backend(&snaps) {
+    if !fs.has_own_backend(&snaps) {
         return Ok(());
     }
     // The start itself reports damage.
-    let (Ok(Located { index, term, .. }), Ok(replayed)) = (files::locate(&backend), files::replay(log))
-    else {
+    let (Ok(Located { index, term, .. }), Ok(replayed)) = (fs.locate(&backend), fs.replay(log)) else {
         return Ok(());
     };
-    let is_restored = snaps.join(snap::file_name(term, index)).exists();
+    let is_restored = fs.exists(snaps.join(snap::file_name(term, index)));
     let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
     // Newer checkpoints let the log drop the mark together with the entries around it.
     let is_forgotten = replayed.snapshots.iter().all(|mark| mark.index > index)
@@ -312,65 +320,62 @@ fn check_origin(data_dir: &Path, log: &Path) -> Result<(), String> {
 
 /// After an import, the new log is in a folder of the dedicated directory and etcd's log in the directory itself. They change
 /// places, so that etcd, started again with the same flag, finds the newest log. After a crash, the next start continues.
-fn exchange_logs(data_dir: &Path, dedicated: &Path, imported: Option<PathBuf>) -> Result<(), String> {
+fn exchange_logs(
+    fs: Files,
+    data_dir: &Path,
+    dedicated: &Path,
+    imported: Option<PathBuf>,
+) -> Result<(), String> {
     let (old, new) = (dedicated.join(OLD), dedicated.join(NEW));
-    owner::release(dedicated)?;
-    if !new.exists() {
-        if old.exists() || has_log(dedicated)? {
-            make_folder(&old).map_err(|error| error.to_string())?;
-            move_log(dedicated, &old)?;
-            let aside = files::free_name(dedicated, ASIDE);
-            let folders = fs::read_dir(data_dir).map_err(|error| describe("open", data_dir, &error))?;
-            for link in folders.flatten().map(|folder| folder.path().join(LOG)) {
-                if link.is_symlink() && fs::canonicalize(&link).is_ok_and(|target| target == *dedicated) {
-                    point(data_dir, &link, &aside)?;
+    owner::release(fs, dedicated)?;
+    // The steps below rely on renames that a killed process may not have synced.
+    fs.sync_folder(dedicated)?;
+    if !fs.exists(&new) {
+        if fs.exists(&old) || fs.has_log(dedicated)? {
+            fs.make_folder(&old)?;
+            move_log(fs, dedicated, &old)?;
+            let aside = fs.free_name(dedicated, ASIDE);
+            let members = fs.names(data_dir)?.into_iter().map(|name| data_dir.join(name).join("member"));
+            for member in members.filter(|member| fs.is_symlink(member.join("wal"))) {
+                let link = member.join("wal");
+                if fs.canonicalize(&link).is_ok_and(|target| target == *dedicated) {
+                    point(fs, data_dir, &link, &aside)?;
                 }
+                fs.sync_folder(&member)?;
             }
-            rename(&old, &aside)?;
-            tracing::info!(path = %aside.display(), "kept the original log");
+            fs.move_to(&old, &aside)?;
+            fs.log(Level::Info, Line::new("kept the original log").text("path", aside.display()));
         }
-        rename(&imported.ok_or("the imported log is missing")?, &new)?;
-        sync_folder(dedicated)?;
+        fs.move_to(&imported.ok_or("the imported log is missing")?, &new)?;
     }
-    move_log(&new, dedicated)?;
-    point(data_dir, &data_dir.join(LOG), dedicated)?;
-    sync_folder(&data_dir.join("member"))?;
-    owner::release(&new)?;
-    files::remove(&new, fs::remove_dir)
+    move_log(fs, &new, dedicated)?;
+    point(fs, data_dir, &data_dir.join(LOG), dedicated)?;
+    fs.sync_folder(&data_dir.join("member"))?;
+    owner::release(fs, &new)?;
+    // Files beside the segments, such as one that a power loss has left of the check of access, would block every start.
+    for name in fs.names(&new)? {
+        fs.move_to(&new.join(&name), &dedicated.join(&name))?;
+    }
+    fs.remove_folder(&new)
 }
 
 /// A log in the data directory at the end of a path that no longer exists.
-fn moved_log(data_dir: &Path, gone: &Path) -> Result<Option<PathBuf>, String> {
+fn moved_log(fs: Files, data_dir: &Path, gone: &Path) -> Result<Option<PathBuf>, String> {
     let mut end = gone.components();
     while end.next().is_some() {
         let inner = data_dir.join(end.as_path());
-        if end.as_path().is_relative() && end.as_path() != Path::new("") && has_log(&inner)? {
+        if end.as_path().is_relative() && end.as_path() != Path::new("") && fs.has_log(&inner)? {
             return Ok(Some(inner));
         }
     }
     Ok(None)
 }
 
-fn has_log(folder: &Path) -> Result<bool, String> {
-    Ok(!segments(folder)?.is_empty())
-}
-
-/// The sorted names of the log's files. A missing folder has none.
-fn segments(folder: &Path) -> Result<Vec<String>, String> {
-    let mut names = files::names_if_any(folder)?;
-    names.retain(|name| SegmentName::parse(name).is_some());
-    names.sort();
-    Ok(names)
-}
-
-fn move_log(from: &Path, to: &Path) -> Result<(), String> {
-    for name in segments(from)? {
-        rename(&from.join(&name), &to.join(&name))?;
+fn move_log(fs: Files, from: &Path, to: &Path) -> Result<(), String> {
+    for name in fs.segments(from)?.iter().map(SegmentName::file_name) {
+        let path = from.join(&name);
+        fs.rename(&path, &to.join(&name)).map_err(|error| describe("rename", &path, &error))?;
     }
-    sync_folder(to)?;
-    sync_folder(from)
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), String> {
-    fs::rename(from, to).map_err(|error| describe("rename", from, &error))
+    fs.sync_folder(to)?;
+    fs.sync_folder(from)
 }

@@ -1,0 +1,129 @@
+//! The steps before a member runs: `--wal-dir`, `--archive-restore`, the import of etcd's data, joining a cluster, and the
+//! mark of a forced cluster. `etcdutl` restores and imports with the same code.
+//!
+//! A server calls [`prepare`], opens its peer port, and calls [`admit`]. It then starts the member, calls [`lock_backend`], and
+//! serves clients after [`Forcing::acted`]. The process may die or lose power between any two file operations: the next start
+//! with the same flags completes or repeats the step.
+mod files;
+mod forcing;
+pub mod import;
+mod join;
+mod ports;
+mod reading;
+pub mod restored;
+mod self_restore;
+pub mod text;
+pub mod wal_dir;
+
+pub use detcd_archive::Scratch;
+pub use files::Files;
+pub use forcing::{Force, Forcing};
+pub use join::{Joining, LATE_ANSWERS};
+pub use ports::{Access, Asker, FileSystem, FileType, Host, Metadata, OpenFile, Remote};
+pub use self_restore::ArchiveRestore;
+
+use crate::{Disk, Level};
+use detcd_core::{ClusterId, Line, MemberId, checkpoint::snap};
+use std::{io, path::Path};
+use text::describe;
+
+/// The flags that concern a member's files.
+#[derive(Clone, Copy)]
+pub struct Flags<'a> {
+    pub data_dir: &'a Path,
+    pub wal_dir: Option<&'a Path>,
+    pub archive_restore: Option<&'a ArchiveRestore>,
+    pub force: Force,
+    /// The advertised peer URLs, for the commands that errors suggest.
+    pub peer_urls: &'a [String],
+}
+
+impl Flags<'_> {
+    /// Fills in the placeholders that the driver's errors have for paths and URLs.
+    pub fn locate(&self, fault: &crate::Fault) -> String {
+        let text = fault.0.replace("<data-dir>", &self.data_dir.display().to_string());
+        text.replace("<peer-urls>", &self.peer_urls.join(","))
+    }
+}
+
+/// A data directory on which a member can start.
+pub struct Prepared<D> {
+    pub disk: D,
+    /// The member and cluster of the WAL; `None` if there is none yet.
+    pub owner: Option<(MemberId, ClusterId)>,
+    /// See [`lock_backend`].
+    pub backend: Option<Box<dyn OpenFile>>,
+}
+
+/// Brings the data directory into the form that the member reads. `lock` waits for the directory's lock.
+pub async fn prepare<D: Disk>(
+    fs: Files<'_>,
+    host: &dyn Host,
+    flags: Flags<'_>,
+    lock: impl Future<Output = Result<D, String>>,
+) -> Result<Prepared<D>, String> {
+    let Flags { data_dir, wal_dir, .. } = flags;
+    // Even the attempt to lock a directory changes the folders that it links to.
+    let is_copy = wal_dir::check(fs, data_dir, wal_dir)?;
+    fs.make_folder(data_dir).map_err(|why| format!("cannot access data directory: {why}"))?;
+    let disk = lock.await?;
+    if let Some(archive) = flags.archive_restore {
+        self_restore::restore_if_empty(fs, host, archive, data_dir, wal_dir).await?;
+    }
+    import::in_place(fs, host, data_dir, wal_dir, is_copy).await?;
+    let backend = lock_backend(fs, data_dir, false)?;
+    let owner = crate::owner(&disk).await.map_err(|fault| flags.locate(&fault))?;
+    Ok(Prepared { disk, owner, backend })
+}
+
+/// How a member takes part in its cluster.
+pub struct Admitted {
+    /// `None` for a member of a new cluster.
+    pub identity: Option<(MemberId, ClusterId)>,
+    pub forcing: Forcing,
+}
+
+/// Finds the identity of the member. `joining` is for a member without a WAL, unless it is known to found a cluster.
+pub async fn admit(
+    fs: Files<'_>,
+    host: &dyn Host,
+    flags: Flags<'_>,
+    owner: Option<(MemberId, ClusterId)>,
+    joining: Option<&Joining>,
+) -> Result<Admitted, String> {
+    let identity = match (owner, joining) {
+        (None, Some(joining)) => joining.identity(host, flags.data_dir).await?,
+        _ => owner,
+    };
+    Ok(Admitted { identity, forcing: Forcing::new(fs, flags.data_dir, flags.force, owner.is_some())? })
+}
+
+/// Opens etcd's backend file and locks it as etcd does, so that the two servers exclude each other. etcd refuses to start
+/// without the file. Returns `None` if it is missing and `may_create` is false.
+pub fn lock_backend(
+    fs: Files,
+    data_dir: &Path,
+    may_create: bool,
+) -> Result<Option<Box<dyn OpenFile>>, String> {
+    let snaps = data_dir.join(snap::FOLDER);
+    if may_create && !fs.is_dir(&snaps) {
+        fs.make_folder(&snaps)?;
+    }
+    let path = snaps.join(snap::BACKEND);
+    let file = match fs.open(&path, if may_create { Access::Create } else { Access::Append }) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !may_create => return Ok(None),
+        opened => opened.map_err(|error| describe("open", &path, &error))?,
+    };
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            return Err(format!("{} is in use by another process", path.display()));
+        }
+        // The locks of the WAL segments, which are of another kind, keep a second server out.
+        Err(error) => {
+            let line = Line::new("the file system cannot lock this file").text("path", path.display());
+            fs.log(Level::Warn, line.text("error", error));
+        }
+    }
+    Ok(Some(file))
+}

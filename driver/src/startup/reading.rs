@@ -1,0 +1,139 @@
+//! Reads the checkpoints and the WAL of a member that does not run.
+use super::{Access, Files, OpenFile, text::describe};
+use detcd_core::{
+    SeededBugs,
+    checkpoint::{Inspected, Inspector, Loaded, Loader, Located, Locator, Sink, Sums, Walk, snap},
+    config::COLD_FROM_BYTES,
+    wal::{Reader, Replayed, SegmentName, contiguous_segments},
+};
+use std::{
+    ffi::OsString,
+    io,
+    path::{Path, PathBuf},
+};
+
+impl Files<'_> {
+    pub fn read(self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+        let file = self.open(path.as_ref(), Access::Read)?;
+        let mut bytes = vec![0; usize::try_from(file.stat()?.len).map_err(io::Error::other)?];
+        let len = file.read_at(&mut bytes, 0)?;
+        bytes.truncate(len);
+        Ok(bytes)
+    }
+
+    pub fn load(self, path: &Path) -> Result<Loaded, String> {
+        let (file, len) = self.open_with_len(path)?;
+        let mut loader = Loader::new(len, SeededBugs::NONE);
+        // The values of a large file may not fit into memory.
+        if len >= COLD_FROM_BYTES
+            && let Ok(image) = file.map()
+        {
+            loader = loader.with_image(image.into(), true);
+        }
+        feed(loader, &*file)?.finish().map_err(|damage| damage.to_string())
+    }
+
+    pub fn inspect(self, path: &Path) -> Result<Inspected, String> {
+        let (file, len) = self.open_with_len(path)?;
+        feed(Inspector::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
+    }
+
+    /// The log position of a backend file, without reading its keys.
+    pub fn locate(self, path: &Path) -> Result<Located, String> {
+        let (file, len) = self.open_with_len(path)?;
+        feed(Locator::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
+    }
+
+    /// Whether there is a non-empty backend file. That of a running or crashed detcd is empty.
+    pub fn has_backend(self, snaps: &Path) -> bool {
+        self.metadata(snaps.join(snap::BACKEND)).is_ok_and(|facts| facts.len > 0)
+    }
+
+    /// Whether a backend file is the copy of its state that detcd wrote at a clean stop. The member does not need that copy.
+    /// Each transaction of etcd changes a meta page in the first block, so checksums that are left over match no more.
+    pub fn is_stop_copy(self, backend: &Path) -> bool {
+        self.check_blocks(backend, &Files::sums_of(backend), 1).is_ok()
+    }
+
+    /// Whether there is a backend file that is not derived from the checkpoints and the WAL beside it.
+    pub fn has_own_backend(self, snaps: &Path) -> bool {
+        self.has_backend(snaps) && !self.is_stop_copy(&snaps.join(snap::BACKEND))
+    }
+
+    /// The file with the checksums of an image.
+    pub fn sums_of(image: &Path) -> PathBuf {
+        let mut sums = OsString::from(image);
+        sums.push(".sums");
+        sums.into()
+    }
+
+    /// Checks an image against its checksums, block by block.
+    pub fn check_sums(self, path: &Path, sums: &Path) -> Result<(), String> {
+        self.check_blocks(path, sums, usize::MAX)
+    }
+
+    fn check_blocks(self, path: &Path, sums: &Path, blocks: usize) -> Result<(), String> {
+        let bytes = self.read(sums).map_err(|error| describe("read", sums, &error))?;
+        let sums = Sums::decode(&bytes).ok_or_else(|| format!("{} is damaged", sums.display()))?;
+        let (file, len) = self.open_with_len(path)?;
+        if len != sums.image_len() {
+            return Err(format!("{} does not have the expected length", path.display()));
+        }
+        let mut buffer = Vec::new();
+        for block in 0..sums.blocks().min(blocks) {
+            let (offset, len) = sums.place(block);
+            buffer.resize(len, 0);
+            let read = file.read_at(&mut buffer, offset).map_err(|error| describe("read", path, &error))?;
+            if read < len || !sums.is_sound(block, &buffer) {
+                return Err(format!("{}: wrong checksum of the block at byte {offset}", path.display()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The segments of a WAL, ascending. A missing folder has none.
+    pub fn segments(self, folder: &Path) -> Result<Vec<SegmentName>, String> {
+        Ok(self.names_if_any(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect())
+    }
+
+    pub fn has_log(self, folder: &Path) -> Result<bool, String> {
+        Ok(!self.segments(folder)?.is_empty())
+    }
+
+    /// Replays the whole WAL.
+    pub fn replay(self, folder: &Path) -> Result<Replayed, String> {
+        self.stat(folder).map_err(|error| describe("open", folder, &error))?;
+        let segments = self.segments(folder)?;
+        let whole = contiguous_segments(&segments);
+        let mut reader = Reader::new(SeededBugs::NONE);
+        for segment in whole {
+            let path = folder.join(segment.file_name());
+            let is_last = whole.last() == Some(segment);
+            // The log may not fit into memory. Only its last segment can change.
+            let file = self.open(&path, Access::Read).ok().filter(|_| !is_last);
+            let bytes = match file.and_then(|file| file.map().ok()) {
+                Some(mapped) => mapped,
+                None => self.read(&path).map_err(|error| describe("read", &path, &error))?.into(),
+            };
+            reader.shared_segment(*segment, &bytes, is_last).map_err(|damage| damage.to_string())?;
+        }
+        reader.finish().map_err(|damage| damage.to_string())
+    }
+
+    fn open_with_len(self, path: &Path) -> Result<(Box<dyn OpenFile>, u64), String> {
+        let file = self.open(path, Access::Read).map_err(|error| describe("open", path, &error))?;
+        let len = file.stat().map_err(|error| error.to_string())?.len;
+        Ok((file, len))
+    }
+}
+
+/// Feeds the parts of a file that a walk asks for.
+fn feed<S: Sink>(mut walk: Walk<S>, file: &dyn OpenFile) -> Result<Walk<S>, String> {
+    let mut buffer = Vec::new();
+    while let Some((offset, len)) = walk.wants() {
+        buffer.resize(len, 0);
+        let filled = file.read_at(&mut buffer, offset).map_err(|error| error.to_string())?;
+        walk.give(buffer.get(..filled).unwrap_or_default()).map_err(|damage| damage.to_string())?;
+    }
+    Ok(walk)
+}

@@ -1,0 +1,160 @@
+//! `--archive-restore`: the only member of a cluster has lost its data, and begins with the newest state of its archive.
+//!
+//! It starts empty only if the store answers and holds no archive at all. Any doubt ends the start.
+use super::{
+    Files, Host, restored,
+    text::{describe, shell_word},
+};
+use crate::Level;
+use detcd_archive::{
+    Error, Store, chains,
+    restore::{Request, Restored, restore},
+    takeover::survey,
+};
+use detcd_core::{
+    ClusterId, Line, Member, Span,
+    checkpoint::{Loaded, new_cluster, snap},
+};
+use std::{path::Path, sync::Arc};
+
+/// The folder for the state until it is complete.
+const WORK: &str = "restore.tmp";
+/// A file beside the state until the WAL is written too. Its prefix is that of drafts, which a starting member removes.
+const MARKER: &str = "tmp.restoring";
+/// An uploader's time for one upload, besides its interval.
+const UPLOAD_MS: u64 = 2_000;
+/// More revisions than a member makes in a millisecond.
+const REVISIONS_PER_MS: i64 = 1_000;
+
+/// The archive from which a member without data restores itself.
+pub struct ArchiveRestore {
+    pub store: Arc<dyn Store>,
+    /// The value of `--archive`.
+    pub location: String,
+    /// The time between two uploads.
+    pub interval: Span,
+    /// The only member of the new cluster. Flags that found none matter only if there is no data.
+    pub members: Result<Vec<Member>, String>,
+}
+
+/// Whether the state in a data directory is that of a restore which may not have written its WAL.
+pub fn is_unfinished(fs: Files, data_dir: &Path) -> bool {
+    fs.exists(data_dir.join(snap::FOLDER).join(MARKER))
+}
+
+/// Restores the member if it has no data. The caller has locked the data directory.
+pub async fn restore_if_empty(
+    fs: Files<'_>,
+    host: &dyn Host,
+    archive: &ArchiveRestore,
+    folder: &Path,
+    wal_dir: Option<&Path>,
+) -> Result<(), String> {
+    let (snaps, work, usual) = (folder.join(snap::FOLDER), folder.join(WORK), folder.join("member/wal"));
+    let wals = wal_dir.unwrap_or(&usual);
+    if fs.has_log(wals)? || fs.has_log(&usual)? {
+        return Ok(());
+    }
+    fs.remove_all(&work)?;
+    if is_unfinished(fs, folder) {
+        fs.move_to(&snaps, &work)?;
+        fs.remove_all(&work)?;
+    }
+    let failed = |why: String| format!("cannot restore this member from {}: {why}", archive.location);
+    if !fs.is_empty_or_absent(&snaps) {
+        return Err(failed(format!(
+            "{} has files, and the log is missing: move them away first",
+            snaps.display()
+        )));
+    }
+    let members = archive.members.clone()?;
+    let Some(state) = newest(fs, host, archive, &members[0], folder).await.map_err(failed)? else {
+        let line = Line::new("the archive is empty; starting a new cluster");
+        fs.log(Level::Info, line.text("archive", &archive.location));
+        return Ok(());
+    };
+    let Restored { view, log_position, point, highest_revision, .. } = state;
+    // The skip grows with the time. A member that loses its data again before its first upload must not repeat revisions.
+    let elapsed_ms = i64::try_from(host.wall_ms().saturating_sub(point.time)).unwrap_or(i64::MAX);
+    let skip = elapsed_ms.saturating_mul(REVISIONS_PER_MS).saturating_add(restored::SKIP);
+    let skip = skip.saturating_add(highest_revision - point.revision);
+    let (loaded, me) = (Loaded { view, log_position, storage_version: None }, members[0].id);
+    let member = new_cluster(loaded, members, me, Some(skip))
+        .ok_or_else(|| failed("the revision would overflow".into()))?;
+    let revision = member.view.keyspace.revision();
+    let log = restored::write_state(fs, member, &work)?;
+    fs.mark(&work.join(MARKER))?;
+    fs.make_folder(&folder.join("member"))?;
+    fs.move_to(&work, &snaps)?;
+    log.write(fs, folder, wals)?;
+    fs.remove_file(&snaps.join(MARKER))?;
+    fs.sync_folder(&snaps)?;
+    let line = Line::new("restored this member from its archive; later writes are lost")
+        .text("archive", &archive.location)
+        .with("archived-until", host.format_time(point.time))
+        .with("archived-revision", point.revision);
+    fs.log(Level::Warn, line.with("revision", revision));
+    Ok(())
+}
+
+/// The newest state of this member's cluster; None if the archive is empty.
+async fn newest(
+    fs: Files<'_>,
+    host: &dyn Host,
+    archive: &ArchiveRestore,
+    me: &Member,
+    folder: &Path,
+) -> Result<Option<Restored>, String> {
+    let (store, cluster) = (&*archive.store, ClusterId::of_members([me.id]));
+    let by_hand = || format!("`etcdutl archive list {}` shows what it has", shell_word(&archive.location));
+    let mut scratch = fs.scratch(folder).map_err(|error| describe("create a file in", folder, &error))?;
+    let state =
+        match restore(store, Request { cluster: Some(cluster), ..Request::default() }, &mut *scratch).await {
+            Ok(state) => state,
+            Err(Error::Empty) => {
+                let chains = chains(store, None).await.map_err(|error| error.to_string())?;
+                return match chains.iter().find(|chain| !chain.copies.is_empty()) {
+                    None => Ok(None),
+                    Some(other) => Err(format!(
+                        "it has cluster {}, and these peer URLs and this token make cluster {cluster}; {}",
+                        other.name.cluster,
+                        by_hand()
+                    )),
+                };
+            }
+            Err(Error::Io(why)) => return Err(why),
+            Err(error) => return Err(format!("{error}; {}", by_hand())),
+        };
+    if let Some(other) = state.view.members.iter().find(|member| member.id != me.id) {
+        return Err(format!(
+            "its cluster has another member, which may live: {} at {}",
+            other.id,
+            other.peer_urls.join(",")
+        ));
+    }
+    require_silence(fs, host, archive, &state).await?;
+    Ok(Some(state))
+}
+
+/// Fails if the archive still grows: this member then runs elsewhere, for example on a node that is cut off.
+async fn require_silence(
+    fs: Files<'_>,
+    host: &dyn Host,
+    archive: &ArchiveRestore,
+    state: &Restored,
+) -> Result<(), String> {
+    let quiet_ms = 2 * archive.interval.as_millis() + UPLOAD_MS;
+    let wait_ms = (state.end.time + quiet_ms).saturating_sub(host.wall_ms()).min(quiet_ms);
+    if wait_ms > 0 {
+        let line = Line::new("the archive was written just now; waiting to see that its writer has ended");
+        fs.log(Level::Info, line.with("wait", format!("{wait_ms}ms")));
+        host.sleep(Span::millis(wait_ms)).await;
+    }
+    let survey = survey(&*archive.store, state.chain.cluster).await.map_err(|error| error.to_string())?;
+    let has_grown =
+        survey.tails.iter().any(|tail| tail.chain == state.chain && tail.last.index > state.end.index);
+    if has_grown || survey.time > Some(state.end.time) {
+        return Err("it still grows, so this member runs on another machine".to_owned());
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! The driver's `Disk` in a directory of a [`MemoryFileSystem`].
+use super::MemoryFileSystem;
+use bytes::Bytes;
+use detcd_driver::{
+    Disk, File,
+    startup::{Access, FileSystem as _, FileType, OpenFile},
+};
+use std::{io, path::PathBuf};
+
+/// Start-up reads the head of the WAL through it. Members run on the disks of a [`World`](crate::World), so it is read-only.
+pub struct MemoryDataDir {
+    pub system: MemoryFileSystem,
+    pub root: PathBuf,
+}
+
+pub struct ReadOnly(Box<dyn OpenFile>);
+
+fn read_only() -> io::Result<()> {
+    Err(io::ErrorKind::ReadOnlyFilesystem.into())
+}
+
+impl Disk for MemoryDataDir {
+    type File = ReadOnly;
+
+    async fn open(&self, name: &str) -> io::Result<ReadOnly> {
+        self.system.open(&self.root.join(name), Access::Read).map(ReadOnly)
+    }
+
+    async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let folder = self.root.join(folder);
+        let mut names = match self.system.list(&folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        names.retain(|name| {
+            self.system.lstat(&folder.join(name)).is_ok_and(|facts| facts.kind == FileType::File)
+        });
+        names.sort();
+        Ok(names)
+    }
+
+    async fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        read_only()
+    }
+
+    async fn remove(&self, _: &str) -> io::Result<()> {
+        read_only()
+    }
+
+    async fn sync_dir(&self, folder: &str) -> io::Result<()> {
+        self.system.sync_dir(&self.root.join(folder))
+    }
+}
+
+impl File for ReadOnly {
+    async fn len(&mut self) -> io::Result<u64> {
+        Ok(self.0.stat()?.len)
+    }
+
+    async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Bytes> {
+        let all = self.0.map()?;
+        let rest = all.slice(all.len().min(offset as usize)..);
+        Ok(rest.slice(..len.min(rest.len())))
+    }
+
+    async fn append(&mut self, _: Bytes) -> io::Result<()> {
+        read_only()
+    }
+
+    async fn truncate(&mut self, _: u64) -> io::Result<()> {
+        read_only()
+    }
+
+    async fn sync(&mut self) -> io::Result<()> {
+        self.0.sync()
+    }
+}

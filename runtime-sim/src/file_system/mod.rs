@@ -1,0 +1,341 @@
+//! A POSIX file system in memory, for the driver's start-up: directories, symbolic links and several devices.
+//!
+//! It promises what POSIX does and no more. A power loss keeps any subset of the names that no fsync of their directory has
+//! covered, and any beginning of unsynced content. Operations that change something are counted, and one of them can fail.
+mod data_dir;
+mod tree;
+
+pub use data_dir::MemoryDataDir;
+
+use crate::Rng;
+use bytes::Bytes;
+use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
+use std::{
+    io::{self, Cursor, ErrorKind},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use tree::{Inode, Tree};
+
+/// The features that some file systems lack.
+#[derive(Clone, Copy, Debug)]
+pub struct Features {
+    /// `RENAME_EXCHANGE`
+    pub exchange: bool,
+    pub flock: bool,
+    pub birth_times: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    PowerLoss,
+    /// The process dies, and the cache stays.
+    Kill,
+    /// Nothing more can be created or written.
+    DiskFull,
+}
+
+/// Clones are the same file system.
+#[derive(Clone)]
+pub struct MemoryFileSystem(Arc<Mutex<State>>);
+
+#[derive(Clone)]
+struct State {
+    tree: Tree,
+    features: Features,
+    steps: u64,
+    /// The first step that fails.
+    fuse: Option<(u64, Failure)>,
+    /// The operation of that step, once it has come.
+    failed: Option<String>,
+}
+
+impl State {
+    /// Counts an operation that changes something. `grows`: it needs space.
+    fn step(&mut self, what: &str, path: &Path, grows: bool) -> io::Result<&mut Tree> {
+        self.steps += 1;
+        if let Some((_, failure)) = self.fuse.filter(|(at, _)| self.steps > *at) {
+            self.failed.get_or_insert_with(|| format!("{what} {}", path.display()));
+            if failure != Failure::DiskFull {
+                return Err(io::Error::other("the process has ended"));
+            } else if grows {
+                return Err(ErrorKind::StorageFull.into());
+            }
+        }
+        Ok(&mut self.tree)
+    }
+
+    fn facts(&self, inode: Inode) -> Metadata {
+        let facts = self.tree.nodes[inode].facts;
+        Metadata { born: facts.born.filter(|_| self.features.birth_times), ..facts }
+    }
+}
+
+impl MemoryFileSystem {
+    pub fn new(features: Features) -> MemoryFileSystem {
+        MemoryFileSystem(Arc::new(Mutex::new(State {
+            tree: Tree::new(),
+            features,
+            steps: 0,
+            fuse: None,
+            failed: None,
+        })))
+    }
+
+    /// An independent file system with the same content, which does not fail.
+    pub fn fork(&self) -> MemoryFileSystem {
+        let state = State { steps: 0, fuse: None, failed: None, ..self.state().clone() };
+        MemoryFileSystem(Arc::new(Mutex::new(state)))
+    }
+
+    /// Creates a directory that is the root of another device.
+    pub fn mount(&self, path: &Path) -> io::Result<()> {
+        let tree = &mut self.state().tree;
+        let inode = tree.create(&tree.find(path, false)?, FileType::Directory, Bytes::new())?;
+        tree.nodes[inode].facts.device = inode as u64;
+        Ok(())
+    }
+
+    /// The number of operations that have changed something, or tried to.
+    pub fn steps(&self) -> u64 {
+        self.state().steps
+    }
+
+    /// Lets so many further steps succeed.
+    pub fn fail_after(&self, steps: u64, failure: Failure) {
+        let mut state = self.state();
+        state.fuse = Some((state.steps + steps, failure));
+    }
+
+    /// The operation at which the failure began, if it has.
+    pub fn failed(&self) -> Option<String> {
+        self.state().failed.clone()
+    }
+
+    /// Runs operations that are not counted and do not fail.
+    pub fn reliably<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (steps, fuse) = (self.steps(), self.state().fuse.take());
+        let result = work();
+        let mut state = self.state();
+        (state.steps, state.fuse) = (steps, fuse);
+        result
+    }
+
+    /// Ends the failure, for the next process.
+    pub fn repair(&self) {
+        let mut state = self.state();
+        (state.fuse, state.failed) = (None, None);
+    }
+
+    pub fn lose_power(&self, rng: &mut Rng) {
+        self.state().tree.lose_power(rng);
+    }
+
+    pub fn sync_all(&self) {
+        self.state().tree.sync_all();
+    }
+
+    /// The content of a file.
+    pub fn content(&self, path: &Path) -> io::Result<Bytes> {
+        let tree = &self.state().tree;
+        Ok(tree.nodes[tree.find(path, true)?.existing()?].data.clone())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn facts(&self, path: &Path, follows: bool) -> io::Result<Metadata> {
+        let state = self.state();
+        Ok(state.facts(state.tree.find(path, follows)?.existing()?))
+    }
+
+    fn create(&self, what: &str, path: &Path, kind: FileType, data: Bytes) -> io::Result<()> {
+        let mut state = self.state();
+        let tree = state.step(what, path, true)?;
+        tree.create(&tree.find(path, false)?, kind, data).map(drop)
+    }
+
+    fn remove(&self, what: &str, path: &Path, is_directory: bool) -> io::Result<()> {
+        let mut state = self.state();
+        let found = state.tree.find(path, false)?;
+        let inode = found.existing()?;
+        let tree = state.step(what, path, false)?;
+        may_replace(tree, inode, is_directory)?;
+        tree.change(vec![(found.place()?, None)], Some(inode));
+        Ok(())
+    }
+
+    fn relocate(&self, from: &Path, to: &Path, swaps: bool) -> io::Result<()> {
+        let mut state = self.state();
+        let tree = state.step(if swaps { "exchange" } else { "rename" }, from, false)?;
+        let (from, to) = (tree.find(from, false)?, tree.find(to, false)?);
+        let (inode, place) = (from.existing()?, to.place()?);
+        if tree.nodes[inode].facts.device != tree.nodes[place.0].facts.device {
+            return Err(ErrorKind::CrossesDevices.into());
+        }
+        let (left, replaced) = if swaps { (Some(to.existing()?), None) } else { (None, to.inode) };
+        replaced.map_or(Ok(()), |replaced| may_replace(tree, replaced, tree.is_directory(inode)))?;
+        tree.change(vec![(from.place()?, left), (place, Some(inode))], replaced);
+        Ok(())
+    }
+}
+
+/// Whether a call for directories, or one for other files, may take the name of this inode.
+fn may_replace(tree: &Tree, inode: Inode, is_directory: bool) -> io::Result<()> {
+    match (tree.is_directory(inode), is_directory) {
+        (true, false) => Err(ErrorKind::IsADirectory.into()),
+        (false, true) => Err(ErrorKind::NotADirectory.into()),
+        _ if tree.nodes[inode].entries.is_empty() => Ok(()),
+        _ => Err(ErrorKind::DirectoryNotEmpty.into()),
+    }
+}
+
+impl FileSystem for MemoryFileSystem {
+    fn stat(&self, path: &Path) -> io::Result<Metadata> {
+        self.facts(path, true)
+    }
+
+    fn lstat(&self, path: &Path) -> io::Result<Metadata> {
+        self.facts(path, false)
+    }
+
+    fn realpath(&self, path: &Path) -> io::Result<PathBuf> {
+        let found = self.state().tree.find(path, true)?;
+        found.existing().map(|_| found.path())
+    }
+
+    fn read_link(&self, link: &Path) -> io::Result<PathBuf> {
+        let tree = &self.state().tree;
+        tree.target(tree.find(link, false)?.existing()?).ok_or(ErrorKind::InvalidInput.into())
+    }
+
+    fn symlink(&self, target: &Path, link: &Path) -> io::Result<()> {
+        self.create("symlink", link, FileType::Symlink, target.display().to_string().into())
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        let tree = &self.state().tree;
+        Ok(tree.nodes[tree.directory(&tree.find(directory, true)?)?].entries.keys().rev().cloned().collect())
+    }
+
+    fn mkdir(&self, path: &Path) -> io::Result<()> {
+        self.create("mkdir", path, FileType::Directory, Bytes::new())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.relocate(from, to, false)
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        let can = self.state().features.exchange;
+        if can { self.relocate(one, other, true) } else { Err(ErrorKind::InvalidInput.into()) }
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        self.remove("unlink", path, false)
+    }
+
+    fn rmdir(&self, path: &Path) -> io::Result<()> {
+        self.remove("rmdir", path, true)
+    }
+
+    fn sync_dir(&self, directory: &Path) -> io::Result<()> {
+        let mut state = self.state();
+        let tree = state.step("fsync", directory, false)?;
+        tree.sync(tree.find(directory, true)?.existing()?);
+        Ok(())
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>> {
+        let mut state = self.state();
+        let found = state.tree.find(path, true)?;
+        let inode = match (found.inode, access) {
+            (None, Access::Create | Access::Truncate) => {
+                state.step("create", path, true)?.create(&found, FileType::File, Bytes::new())?
+            }
+            (Some(inode), Access::Truncate) => {
+                state.step("truncate", path, false)?.write(inode, Bytes::new());
+                inode
+            }
+            _ => found.existing()?,
+        };
+        Ok(Box::new(MemoryFile { system: self.clone(), inode, path: path.to_path_buf() }))
+    }
+
+    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
+        Ok(if self.failed().is_some() { 0 } else { u64::MAX })
+    }
+
+    fn scratch(&self, _: &Path) -> io::Result<Box<dyn Scratch>> {
+        Ok(Box::new(Cursor::new(Vec::new())))
+    }
+}
+
+struct MemoryFile {
+    system: MemoryFileSystem,
+    inode: Inode,
+    path: PathBuf,
+}
+
+impl OpenFile for MemoryFile {
+    fn stat(&self) -> io::Result<Metadata> {
+        Ok(self.system.state().facts(self.inode))
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let data = self.map()?;
+        io::Read::read(&mut data.get(offset as usize..).unwrap_or_default(), buffer)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.system.state();
+        let tree = state.step("write", &self.path, true)?;
+        tree.write(self.inode, [&tree.nodes[self.inode].data[..], bytes].concat().into());
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.system.state().step("fsync", &self.path, false)?.sync(self.inode);
+        Ok(())
+    }
+
+    /// There is no other process.
+    fn try_lock(&self) -> io::Result<()> {
+        if self.system.state().features.flock { Ok(()) } else { Err(io::Error::other("No locks available")) }
+    }
+
+    fn map(&self) -> io::Result<Bytes> {
+        Ok(self.system.state().tree.nodes[self.inode].data.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Concern;
+    use std::collections::BTreeSet;
+
+    const FEATURES: Features = Features { exchange: true, flock: true, birth_times: true };
+
+    #[test]
+    fn the_file_system_keeps_its_contract() {
+        detcd_driver::conformance::file_system(&MemoryFileSystem::new(FEATURES), Path::new("/"));
+    }
+
+    #[test]
+    fn a_power_loss_keeps_any_unsynced_names_and_never_half_a_rename() {
+        let (fs, at) = (MemoryFileSystem::new(FEATURES), Path::new);
+        fs.mkdir(at("/a")).and_then(|()| fs.sync_dir(at("/"))).unwrap();
+        fs.rename(at("/a"), at("/b")).and_then(|()| fs.mkdir(at("/c"))).unwrap();
+        let after = |seed| {
+            let fs = fs.fork();
+            fs.lose_power(&mut Rng::new(seed, Concern::Disk));
+            fs.list(at("/")).unwrap().concat()
+        };
+        assert_eq!(
+            (0..100).map(after).collect::<BTreeSet<_>>(),
+            ["a", "b", "ca", "cb"].map(String::from).into()
+        );
+    }
+}

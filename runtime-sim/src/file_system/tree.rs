@@ -1,0 +1,223 @@
+//! Inodes and their names, as the cache has them and as the disk has them.
+use crate::Rng;
+use bytes::Bytes;
+use detcd_driver::startup::{FileType, Metadata};
+use std::{
+    collections::BTreeMap,
+    io::{self, ErrorKind},
+    path::{Component, Path, PathBuf},
+};
+
+pub type Inode = usize;
+
+const ROOT: Inode = 0;
+/// Linux follows as many symbolic links in one path.
+const LINKS_MAX: usize = 40;
+/// The time between two changes, in nanoseconds. It is more than the resolution of real timestamps.
+const TICK: u64 = 10_000_000;
+
+#[derive(Clone)]
+pub struct Node {
+    pub facts: Metadata,
+    /// The content of a file, or the target of a symbolic link.
+    pub data: Bytes,
+    synced_data: Bytes,
+    pub entries: BTreeMap<String, Inode>,
+    synced_entries: BTreeMap<String, Inode>,
+}
+
+/// A name in a directory.
+pub type Place = (Inode, String);
+
+/// An atomic change of names that is not durable yet.
+#[derive(Clone)]
+struct Change {
+    names: Vec<(Place, Option<Inode>)>,
+    /// The inode that loses its name.
+    replaced: Option<Inode>,
+}
+
+impl Change {
+    /// Whether this change cannot be durable without an earlier one: it uses the same name, or removes a directory that the
+    /// other has emptied. POSIX promises no other order.
+    fn needs(&self, earlier: &Change) -> bool {
+        earlier.names.iter().any(|(place, _)| {
+            self.replaced == Some(place.0) || self.names.iter().any(|(own, _)| own == place)
+        })
+    }
+}
+
+/// The end of a path.
+pub struct Found {
+    /// The directories from the root to the name, and the name.
+    names: Vec<Place>,
+    pub inode: Option<Inode>,
+}
+
+impl Found {
+    pub fn existing(&self) -> io::Result<Inode> {
+        self.inode.ok_or(ErrorKind::NotFound.into())
+    }
+
+    pub fn place(&self) -> io::Result<Place> {
+        self.names.last().cloned().ok_or(ErrorKind::InvalidInput.into())
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.names.iter().fold(PathBuf::from("/"), |path, (_, name)| path.join(name))
+    }
+}
+
+#[derive(Clone)]
+pub struct Tree {
+    pub nodes: Vec<Node>,
+    unsynced: Vec<Change>,
+    now: u64,
+}
+
+impl Tree {
+    pub fn new() -> Tree {
+        let mut tree = Tree { nodes: Vec::new(), unsynced: Vec::new(), now: TICK };
+        tree.allocate(FileType::Directory, 0, Bytes::new());
+        tree
+    }
+
+    /// Resolves a path from the root. Its last name need not exist. `follows`: a symbolic link there is followed too.
+    pub fn find(&self, path: &Path, follows: bool) -> io::Result<Found> {
+        let mut found = Found { names: Vec::new(), inode: Some(ROOT) };
+        self.walk(&mut found, path, follows, 0)?;
+        Ok(found)
+    }
+
+    fn walk(&self, found: &mut Found, path: &Path, follows: bool, links: usize) -> io::Result<()> {
+        let mut parts = path.components().peekable();
+        while let Some(part) = parts.next() {
+            let directory = self.directory(found)?;
+            match part {
+                Component::RootDir => *found = Found { names: Vec::new(), inode: Some(ROOT) },
+                Component::CurDir | Component::Prefix(_) => {}
+                Component::ParentDir => {
+                    found.inode = Some(found.names.pop().map_or(ROOT, |(parent, _)| parent))
+                }
+                Component::Normal(name) => {
+                    let name = name.to_string_lossy().into_owned();
+                    let inode = self.nodes[directory].entries.get(&name).copied();
+                    let link = inode.and_then(|inode| self.target(inode));
+                    match link.filter(|_| follows || parts.peek().is_some()) {
+                        Some(_) if links == LINKS_MAX => {
+                            return Err(io::Error::other("too many symbolic links"));
+                        }
+                        Some(target) => self.walk(found, &target, true, links + 1)?,
+                        None => {
+                            found.names.push((directory, name));
+                            found.inode = inode;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub fn directory(&self, found: &Found) -> io::Result<Inode> {
+        let inode = found.existing()?;
+        if self.is_directory(inode) { Ok(inode) } else { Err(ErrorKind::NotADirectory.into()) }
+    }
+
+    pub fn is_directory(&self, inode: Inode) -> bool {
+        self.nodes[inode].facts.kind == FileType::Directory
+    }
+
+    /// Where a symbolic link leads.
+    pub fn target(&self, inode: Inode) -> Option<PathBuf> {
+        let node = &self.nodes[inode];
+        (node.facts.kind == FileType::Symlink)
+            .then(|| String::from_utf8_lossy(&node.data).into_owned().into())
+    }
+
+    pub fn create(&mut self, found: &Found, kind: FileType, data: Bytes) -> io::Result<Inode> {
+        if found.inode.is_some() {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        let place = found.place()?;
+        let inode = self.allocate(kind, self.nodes[place.0].facts.device, data);
+        self.change(vec![(place, Some(inode))], None);
+        Ok(inode)
+    }
+
+    fn allocate(&mut self, kind: FileType, device: u64, data: Bytes) -> Inode {
+        let (inode, len, now) = (self.nodes.len(), data.len() as u64, self.now + TICK);
+        let facts =
+            Metadata { kind, len, device, inode: inode as u64, born: Some(now), modified: now, changed: now };
+        let (entries, synced_entries) = Default::default();
+        self.nodes.push(Node { facts, synced_data: data.clone(), data, entries, synced_entries });
+        inode
+    }
+
+    pub fn change(&mut self, names: Vec<(Place, Option<Inode>)>, replaced: Option<Inode>) {
+        self.now += TICK;
+        for ((directory, name), inode) in &names {
+            set(&mut self.nodes[*directory].entries, name, *inode);
+            self.nodes[*directory].facts.modified = self.now;
+            if let Some(inode) = inode {
+                self.nodes[*inode].facts.changed = self.now;
+            }
+        }
+        self.unsynced.push(Change { names, replaced });
+    }
+
+    pub fn write(&mut self, inode: Inode, data: Bytes) {
+        self.now += TICK;
+        let node = &mut self.nodes[inode];
+        node.facts = Metadata { len: data.len() as u64, modified: self.now, changed: self.now, ..node.facts };
+        node.data = data;
+    }
+
+    pub fn sync(&mut self, inode: Inode) {
+        self.nodes[inode].synced_data = self.nodes[inode].data.clone();
+        self.persist(|change| change.names.iter().any(|((directory, _), _)| *directory == inode));
+    }
+
+    pub fn sync_all(&mut self) {
+        self.persist(|_| true);
+        self.nodes.iter_mut().for_each(|node| node.synced_data = node.data.clone());
+    }
+
+    /// Makes some changes durable, and those that they need.
+    fn persist(&mut self, mut is_chosen: impl FnMut(&Change) -> bool) {
+        let mut durable: Vec<Change> = Vec::new();
+        for change in std::mem::take(&mut self.unsynced).into_iter().rev() {
+            if is_chosen(&change) || durable.iter().any(|later| later.needs(&change)) {
+                durable.push(change);
+            } else {
+                self.unsynced.insert(0, change);
+            }
+        }
+        for ((directory, name), inode) in durable.iter().rev().flat_map(|change| &change.names) {
+            set(&mut self.nodes[*directory].synced_entries, name, *inode);
+        }
+    }
+
+    /// Keeps a random part of what is not durable, which is often nothing.
+    pub fn lose_power(&mut self, rng: &mut Rng) {
+        let keeps = rng.coin();
+        self.persist(|_| keeps && rng.coin());
+        self.unsynced.clear();
+        for node in &mut self.nodes {
+            if keeps && node.data != node.synced_data {
+                let len = node.data.len();
+                node.synced_data = node.data.slice(..if rng.coin() { len } else { rng.index(len + 1) });
+            }
+            node.entries.clone_from(&node.synced_entries);
+            node.data = node.synced_data.clone();
+            node.facts.len = node.data.len() as u64;
+        }
+    }
+}
+
+fn set(entries: &mut BTreeMap<String, Inode>, name: &str, inode: Option<Inode>) {
+    match inode {
+        Some(inode) => entries.insert(name.to_owned(), inode),
+        None => entries.remove(name),
+    };
+}

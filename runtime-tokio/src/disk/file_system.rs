@@ -1,0 +1,153 @@
+//! The machine's file system, for start-up and the offline tools.
+use super::{access::PRIVATE, map};
+use bytes::Bytes;
+use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
+use rustix::fs::{CWD, RenameFlags, renameat_with, statvfs};
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, symlink},
+    path::{Path, PathBuf},
+    process,
+    time::UNIX_EPOCH,
+};
+
+pub struct OsFileSystem;
+
+impl FileSystem for OsFileSystem {
+    fn stat(&self, path: &Path) -> io::Result<Metadata> {
+        fs::metadata(path).map(metadata)
+    }
+
+    fn lstat(&self, path: &Path) -> io::Result<Metadata> {
+        fs::symlink_metadata(path).map(metadata)
+    }
+
+    fn realpath(&self, path: &Path) -> io::Result<PathBuf> {
+        fs::canonicalize(path)
+    }
+
+    fn read_link(&self, link: &Path) -> io::Result<PathBuf> {
+        fs::read_link(link)
+    }
+
+    fn symlink(&self, target: &Path, link: &Path) -> io::Result<()> {
+        symlink(target, link)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn mkdir(&self, path: &Path) -> io::Result<()> {
+        DirBuilder::new().mode(PRIVATE).create(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn rmdir(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(path)
+    }
+
+    fn sync_dir(&self, directory: &Path) -> io::Result<()> {
+        File::open(directory)?.sync_all()
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>> {
+        let mut options = OpenOptions::new();
+        match access {
+            Access::Read => &mut options,
+            Access::Append => options.append(true),
+            Access::Create => options.append(true).create(true),
+            Access::Truncate => options.write(true).create(true).truncate(true),
+        };
+        Ok(Box::new(OsFile { file: options.read(true).mode(0o600).open(path)?, path: path.to_path_buf() }))
+    }
+
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        let facts = statvfs(directory)?;
+        Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
+    }
+
+    fn scratch(&self, directory: &Path) -> io::Result<Box<dyn Scratch>> {
+        let mut number = 1_u64;
+        loop {
+            let path = directory.join(format!(".detcd-scratch-{}.{number}", process::id()));
+            match OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path) {
+                Ok(file) => return fs::remove_file(&path).map(|()| Box::new(file) as _),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+struct OsFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl OpenFile for OsFile {
+    fn stat(&self) -> io::Result<Metadata> {
+        self.file.metadata().map(metadata)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buffer.len() {
+            match self.file.read_at(&mut buffer[filled..], offset + filled as u64) {
+                Ok(0) => break,
+                Ok(read) => filled += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync_all()
+    }
+
+    fn try_lock(&self) -> io::Result<()> {
+        Ok(self.file.try_lock()?)
+    }
+
+    fn map(&self) -> io::Result<Bytes> {
+        map(&self.file, &self.path)
+    }
+}
+
+fn metadata(facts: fs::Metadata) -> Metadata {
+    let nanos = |seconds: i64, nanos: i64| {
+        u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanos.unsigned_abs())
+    };
+    let born = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+    Metadata {
+        kind: match facts.file_type() {
+            kind if kind.is_dir() => FileType::Directory,
+            kind if kind.is_symlink() => FileType::Symlink,
+            _ => FileType::File,
+        },
+        len: facts.len(),
+        device: facts.dev(),
+        inode: facts.ino(),
+        born: born.and_then(|born| u64::try_from(born.as_nanos()).ok()),
+        modified: nanos(facts.mtime(), facts.mtime_nsec()),
+        changed: nanos(facts.ctime(), facts.ctime_nsec()),
+    }
+}

@@ -1,0 +1,216 @@
+//! The procedures of a start, and the machine on which one begins.
+use super::{
+    FOLDERS, files,
+    host::WALL_MS,
+    member::{Content, content},
+};
+use crate::{
+    plan::origin::Past,
+    world::origin::{InitialStore, StoppedEtcd, initial},
+};
+use detcd_archive::{ChainId, ChainName, Link, Memory, Packing};
+use detcd_core::{
+    ClusterId, Config, Member, SeededBugs, Span, View,
+    checkpoint::{Loaded, LogPosition, MemberFiles, new_cluster},
+};
+use detcd_driver::startup::{Access, ArchiveRestore, FileSystem as _, Force, restored};
+use detcd_runtime_sim::{
+    Rng,
+    file_system::{Features, MemoryDataDir, MemoryFileSystem},
+    founder,
+};
+use std::{fmt, path::Path, sync::Arc};
+
+pub const DATA_DIR: &str = "/data/m1";
+/// The file of [`lock`]. A power loss can leave it behind.
+pub const TOUCHED: &str = ".touch";
+/// A second device.
+const VOLUME: &str = "/volume";
+pub const FEATURES: Features = Features { exchange: true, flock: true, birth_times: true };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Procedure {
+    FirstStart,
+    Import,
+    SnapshotRestore,
+    ArchiveRestore,
+    /// One of three members is left.
+    ForceNewCluster,
+}
+
+impl Procedure {
+    pub const ALL: [Procedure; 5] =
+        [Self::FirstStart, Self::Import, Self::SnapshotRestore, Self::ArchiveRestore, Self::ForceNewCluster];
+
+    pub fn counted(self) -> &'static str {
+        match self {
+            Procedure::FirstStart => "start-up: first start",
+            Procedure::Import => "start-up: import in place",
+            Procedure::SnapshotRestore => "start-up: snapshot restore",
+            Procedure::ArchiveRestore => "start-up: restore from the archive",
+            Procedure::ForceNewCluster => "start-up: forced cluster",
+        }
+    }
+}
+
+pub struct Setup {
+    pub procedure: Procedure,
+    pub system: MemoryFileSystem,
+    features: Features,
+    pub wal_dir: Option<&'static str>,
+    /// Whether etcd's `member/snap` and `member/wal` are symbolic links.
+    has_links: bool,
+    pub force: Force,
+    pub archive: Option<ArchiveRestore>,
+    pub config: Config,
+    /// The keys that the member must serve.
+    pub expected: InitialStore,
+    /// The state in the snapshot or the archive.
+    view: View,
+    /// The files of etcd.
+    original: Content,
+}
+
+impl Setup {
+    pub fn draw(procedure: Procedure, rng: &mut Rng) -> Setup {
+        let founders: Vec<Member> =
+            (0..if procedure == Procedure::ForceNewCluster { 3 } else { 1 }).map(founder).collect();
+        let cluster = ClusterId::of_members(founders.iter().map(|member| member.id));
+        let config = Config::new(founders[0].clone(), cluster, founders.clone());
+        let past =
+            Past { seed: rng.u64(), members: 1, requests: rng.between(5, 30), keys: 8, has_users: false };
+        let etcd = StoppedEtcd::draw(past, &founders, &config, rng);
+        let has_etcd = matches!(procedure, Procedure::Import | Procedure::ForceNewCluster);
+        let features =
+            Features { exchange: rng.coin(), flock: has_etcd || rng.coin(), birth_times: rng.permille(800) };
+        let mut setup = Setup {
+            procedure,
+            system: MemoryFileSystem::new(features),
+            features,
+            wal_dir: *rng.pick(&[None, None, Some("/volume/wal"), Some("/data/m1/wal")]),
+            has_links: has_etcd && rng.permille(400),
+            force: if procedure == Procedure::ForceNewCluster || rng.permille(250) {
+                Force::Once
+            } else {
+                Force::Never
+            },
+            archive: None,
+            config,
+            expected: initial(&etcd.view),
+            view: etcd.view,
+            original: Content::new(),
+        };
+        match procedure {
+            Procedure::FirstStart => setup.expected = InitialStore::default(),
+            Procedure::SnapshotRestore => setup.expected.revision += restored::SKIP,
+            Procedure::ArchiveRestore => {
+                setup.archive = Some(setup.archive(&etcd.position, *rng.pick(&[10, 60_000])))
+            }
+            Procedure::Import | Procedure::ForceNewCluster => setup.original = etcd.files,
+        }
+        setup.lay_out().expect("a new file system has space");
+        setup
+    }
+
+    /// The same setup on a file system that cannot lock.
+    #[cfg(test)]
+    pub fn without_flock(self) -> Setup {
+        let setup =
+            Setup { system: MemoryFileSystem::new(Features { flock: false, ..self.features }), ..self };
+        setup.lay_out().unwrap();
+        setup
+    }
+
+    fn lay_out(&self) -> Result<(), String> {
+        let (fs, data_dir) = (files(&self.system, SeededBugs::NONE), Path::new(DATA_DIR));
+        self.system.mount(Path::new(VOLUME)).map_err(|error| error.to_string())?;
+        for (name, bytes) in &self.original {
+            let (folder, name) = name.rsplit_once('/').expect("a file in a folder");
+            let link = data_dir.join(folder);
+            let place = match self.wal_dir.filter(|_| folder == FOLDERS[1]) {
+                Some(wal_dir) => wal_dir.into(),
+                None if self.has_links => {
+                    let target = if folder == FOLDERS[0] { "../snapshots" } else { "../../../volume/linked" };
+                    fs.make_folder(&data_dir.join("member"))?;
+                    fs.make_folder(&data_dir.join("member").join(target))?;
+                    // The first file of the folder has made it.
+                    fs.symlink(Path::new(target), &link).ok();
+                    link
+                }
+                None => link,
+            };
+            fs.make_folder(&place)?;
+            fs.write(&place.join(name), bytes)?;
+        }
+        self.system.sync_all();
+        Ok(())
+    }
+
+    /// An archive whose only full copy is so old.
+    fn archive(&self, position: &LogPosition, age_ms: u64) -> ArchiveRestore {
+        let (store, time, me) = (Memory::default(), WALL_MS - age_ms, &self.config.me);
+        let chain = ChainName { cluster: self.config.cluster_id, id: ChainId { time, salt: 0 } };
+        let state = (self.view.clone(), position);
+        store.objects().extend(Packing::new(chain, state, time, Link::default(), (me.id, 0), usize::MAX));
+        ArchiveRestore {
+            store: Arc::new(store),
+            location: "/archive".into(),
+            interval: Span::secs(1),
+            members: Ok(self.new_members()),
+        }
+    }
+
+    fn new_members(&self) -> Vec<Member> {
+        vec![Member { client_urls: Vec::new(), ..self.config.me.clone() }]
+    }
+
+    /// The files that `etcdutl snapshot restore` writes.
+    pub fn restored(&self) -> MemberFiles {
+        let loaded =
+            Loaded { view: self.view.clone(), log_position: LogPosition::default(), storage_version: None };
+        new_cluster(loaded, self.new_members(), self.config.me.id, Some(restored::SKIP))
+            .expect("there are revisions left")
+    }
+
+    /// Checks that etcd's files are where the log says, and that no temporary folder is left.
+    pub fn check_leftovers(&self, system: &MemoryFileSystem) -> Result<(), String> {
+        let data_dir = Path::new(DATA_DIR);
+        if content(system, &data_dir.join("before-import")) != self.original {
+            return Err("before-import does not have the files of etcd".to_owned());
+        }
+        let folders = [DATA_DIR, "/data/m1/member", self.wal_dir.unwrap_or(DATA_DIR)];
+        let mut names =
+            folders.into_iter().flat_map(|folder| system.list(Path::new(folder)).unwrap_or_default());
+        let temporary =
+            ["import.tmp", "import.old", "import.new", "restore.tmp", "importing", "before-import.2"];
+        names
+            .find(|name| temporary.contains(&name.as_str()))
+            .map_or(Ok(()), |name| Err(format!("{name} is left over")))
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.procedure.counted().trim_start_matches("start-up: "))?;
+        self.wal_dir.map_or(Ok(()), |wal_dir| write!(f, ", --wal-dir {wal_dir}"))?;
+        let details = [
+            (self.force == Force::Once, "--force-new-cluster-once"),
+            (self.has_links, "linked folders"),
+            (!self.features.exchange, "no RENAME_EXCHANGE"),
+            (!self.features.flock, "no flock"),
+            (!self.features.birth_times, "no birth times"),
+        ];
+        details.into_iter().filter(|(is, _)| *is).try_for_each(|(_, detail)| write!(f, ", {detail}"))
+    }
+}
+
+/// Opens the data directory as the server does, which makes a file in each folder to see whether it may write.
+pub fn lock(system: &MemoryFileSystem) -> MemoryDataDir {
+    system.reliably(|| {
+        for path in FOLDERS.map(|folder| Path::new(DATA_DIR).join(folder).join(TOUCHED)) {
+            // A folder may be missing.
+            system.open(&path, Access::Create).and_then(|_| system.unlink(&path)).ok();
+        }
+    });
+    MemoryDataDir { system: system.clone(), root: DATA_DIR.into() }
+}

@@ -1,0 +1,108 @@
+//! The ports and settings with which the driver starts and stops this server.
+use crate::{config::Settings, go::format_time, urls};
+use detcd_core::{Member, MemberId, SeededBugs, Span};
+use detcd_driver::{
+    Connections, Versions,
+    startup::{ArchiveRestore, Asker, Files, Flags, Force, Host, Joining, Remote},
+};
+use detcd_runtime_tokio::{
+    Running, clock,
+    disk::OsFileSystem,
+    log::log_line,
+    net::{self, Dialer},
+    stop::Stop,
+};
+use std::{pin::Pin, time::Duration};
+use tokio::task::JoinHandle;
+
+pub const FILES: Files = Files { system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE };
+
+type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+pub struct Machine(pub Dialer);
+
+impl Host for Machine {
+    fn wall_ms(&self) -> u64 {
+        clock::wall_nanos() / 1_000_000
+    }
+
+    fn format_time(&self, ms: u64) -> String {
+        format_time(ms)
+    }
+
+    fn sleep(&self, span: Span) -> Running<()> {
+        Box::pin(tokio::time::sleep(Duration::from_nanos(span.as_nanos())))
+    }
+
+    fn members<'a>(&'a self, url: &'a str, asker: Asker) -> Answer<'a, Option<Remote>> {
+        Box::pin(net::member_list(url, asker, &self.0))
+    }
+
+    fn versions<'a>(&'a self, members: &'a [Member], asker: Asker) -> Answer<'a, Vec<(MemberId, Versions)>> {
+        Box::pin(net::versions(members, asker, &self.0))
+    }
+
+    fn are_same_urls(&self, one: &[String], other: &[String]) -> bool {
+        urls::same(one, other)
+    }
+}
+
+pub fn flags<'a>(settings: &'a Settings, archive_restore: Option<&'a ArchiveRestore>) -> Flags<'a> {
+    let force = match (settings.force_new_cluster, settings.force_new_cluster_once) {
+        (true, _) => Force::Always,
+        (false, true) => Force::Once,
+        (false, false) => Force::Never,
+    };
+    let (data_dir, wal_dir) = (&settings.data_dir, settings.wal_dir.as_deref());
+    Flags { data_dir, wal_dir, archive_restore, force, peer_urls: &settings.advertise_peer_urls }
+}
+
+pub fn archive_restore(settings: &Settings) -> Result<Option<ArchiveRestore>, String> {
+    let Some(archive) = settings.archive.as_ref().filter(|archive| archive.restores()) else {
+        return Ok(None);
+    };
+    Ok(Some(ArchiveRestore {
+        store: archive.store(true)?,
+        location: archive.location.to_string(),
+        interval: archive.settings.interval,
+        members: settings.bootstrap(),
+    }))
+}
+
+pub fn joining(settings: &Settings) -> Result<Joining, String> {
+    let is_new = settings.initial_cluster_is_new;
+    Ok(Joining {
+        name: settings.name.clone(),
+        listed: if is_new { settings.bootstrap() } else { settings.listed() }?,
+        is_new,
+        max_learners: settings.max_learners,
+    })
+}
+
+/// The tasks that serve the client ports, and the signal that ends them and those of the peer port.
+pub struct Ports {
+    pub stop: Stop,
+    pub clients: Vec<JoinHandle<()>>,
+}
+
+impl Connections for Ports {
+    fn drain(&mut self) {
+        self.stop.drain();
+    }
+
+    async fn ended(&mut self) {
+        ended(&mut self.clients).await;
+    }
+
+    fn cut(&mut self) {
+        self.stop.cut();
+    }
+}
+
+pub async fn ended(tasks: &mut Vec<JoinHandle<()>>) {
+    while let Some(task) = tasks.last_mut() {
+        // A task that panicked has ended too.
+        task.await.ok();
+        tasks.pop();
+    }
+}
