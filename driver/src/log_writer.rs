@@ -23,7 +23,7 @@ pub struct OpenSegment<F> {
 }
 
 /// Pause before a write to a full disk is retried.
-const RETRY: Span = Span::secs(1);
+pub const RETRY: Span = Span::secs(1);
 /// Interval of the log lines while a write waits for space.
 const REMINDER: Span = Span::secs(60);
 
@@ -133,9 +133,15 @@ impl<R: Runtime> LogWriter<R> {
                 meters.wal_fsync.observe(rt.now() - written);
             }
             _ => {
-                // This fails if the data directory has gone. A new segment would create an empty one.
-                if let Some(full) = open {
-                    full.file.sync().await?;
+                // Opening a new segment would create the data directory again, without the data.
+                if let Some(OpenSegment { segment, .. }) = open
+                    && !rt.disk().list(FOLDER).await?.contains(&segment.to_string())
+                {
+                    let why = format!(
+                        "{} has gone: the data directory was deleted, moved or unmounted",
+                        path(*segment)
+                    );
+                    return Err(Failed::Unsure(io::Error::new(io::ErrorKind::NotFound, why)));
                 }
                 *open = Some(self.begin(write).await?);
             }

@@ -141,6 +141,15 @@ impl Checkpoints {
     fn newest(&self) -> u64 {
         self.kept.last().copied().unwrap_or(0)
     }
+
+    /// A replay has corrected the length of its last write, behind which a checkpoint may have been taken.
+    pub fn move_log_end(&mut self, replayed: u64, recorded: u64) {
+        let writing =
+            if let Phase::Writing { taken_at, .. } = &mut self.phase { Some(taken_at) } else { None };
+        for taken_at in writing.into_iter().chain([&mut self.taken_at]).filter(|at| **at == replayed) {
+            *taken_at = recorded;
+        }
+    }
 }
 
 impl Replica {

@@ -193,7 +193,9 @@ impl Replica {
     }
 
     pub fn load_log_end(&mut self, from: &mut Reader<'_>) -> Result<(), Damaged> {
+        let replayed = self.persist.written();
         self.persist.log = Saved::load(from)?;
+        self.checkpoints.move_log_end(replayed, self.persist.written());
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ impl<R: Runtime> Node<R> {
                 }
             }
             PeerCall::Version => Ok(PeerAnswer::Version(self.versions())),
+            PeerCall::HashKv { .. } if self.0.incarnations.is_left_behind() => Err(CallFailed::Refused),
             PeerCall::HashKv { revision } => self.hash_for_peer(revision).await.map(PeerAnswer::HashKv),
             PeerCall::Members => Ok(PeerAnswer::Members(self.latest().view.members.to_vec())),
             PeerCall::DowngradeEnabled => {

@@ -1,6 +1,6 @@
 //! The file `member/incarnations`: this data directory's incarnation, and the first incarnation seen of each peer.
 use super::Incarnation;
-use crate::{Disk, Fault, File, Level, Runtime};
+use crate::{Disk, Fault, File, Level, Runtime, log_writer};
 use bytes::{Buf as _, BufMut as _};
 use detcd_core::{Line, MemberId, crc32c, wal};
 use std::{collections::BTreeMap, io};
@@ -36,8 +36,19 @@ impl Known {
             }
         }
         let known = Known { own: Incarnation::random(rt.entropy()), peers: BTreeMap::new() };
-        known.save(rt.disk(), me).await.map_err(fault)?;
-        Ok(known)
+        let mut is_logged = false;
+        loop {
+            match known.save(rt.disk(), me).await {
+                Err(error) if log_writer::is_full(&error) => {
+                    if !std::mem::replace(&mut is_logged, true) {
+                        let line = "the start waits for space; free some, and the member goes on by itself";
+                        rt.log(Level::Error, Line::new(line).text("error", error));
+                    }
+                    rt.sleep_until(rt.now() + log_writer::RETRY).await;
+                }
+                saved => return saved.map(|()| known).map_err(fault),
+            }
+        }
     }
 
     pub async fn save(&self, disk: &impl Disk, me: MemberId) -> io::Result<()> {

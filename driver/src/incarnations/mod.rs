@@ -171,6 +171,12 @@ impl<R: Runtime> Incarnations<R> {
         self.guard().conflicts().any(|(id, _)| id == peer)
     }
 
+    /// Whether this member may be the survivor of a cluster that was founded anew. Its hash would make it look corrupt.
+    pub fn is_left_behind(&self) -> bool {
+        let has_conflict = self.guard().conflicts().next().is_some();
+        has_conflict && self.latest_state.latest().raft_status.leader.is_none()
+    }
+
     /// The errors in this member's status.
     pub fn errors(&self, members: &[Member]) -> Vec<String> {
         let guard = self.guard();
@@ -205,7 +211,10 @@ impl<R: Runtime> Incarnations<R> {
 /// A peer's name for a message, and its peer URLs.
 fn describe(members: &[Member], id: MemberId) -> (String, String) {
     match members.iter().find(|member| member.id == id) {
-        Some(Member { name, peer_urls, .. }) => (format!("member {id} ({name})"), peer_urls.join(",")),
+        Some(Member { name, peer_urls, .. }) => {
+            let urls = peer_urls.join(",");
+            (format!("member {id} ({})", if name.is_empty() { &urls } else { name }), urls)
+        }
         None => (format!("member {id}"), "URL".to_string()),
     }
 }

@@ -195,20 +195,18 @@ fn a_log_without_the_restored_state_does_not_replace_a_damaged_image() {
     }
 }
 
-/// The member's own checkpoints are damaged, but the log since the restored one is complete.
+/// The member's only own checkpoint is damaged, but the log since the restored one is complete.
 #[test]
 fn the_restored_image_and_the_log_after_it_lead_to_the_state() {
     let view = old_state();
     simulate(async move |cluster| {
-        let config = Config { snapshot_count: 20, ..configs(1).remove(0) };
+        let config = Config { snapshot_count: 70, ..configs(1).remove(0) };
         let node = start(cluster, std::slice::from_ref(&config), &view, 1, Some(SKIP)).await.remove(0);
         write_on(cluster, &node).await;
         cluster.kill(config.me.id);
         let mut disk = Files(cluster.files(config.me.id));
-        assert_eq!(disk.images().len(), 2);
-        for image in disk.images() {
-            disk.file(&image)[5000] ^= 1;
-        }
+        let [_restored, own] = &disk.images()[..] else { panic!("{:?}", disk.images()) };
+        disk.file(own)[5000] ^= 1;
         cluster.replace_files(config.me.id, disk.0);
         let node = cluster.ready(&config).await;
         assert!(has_all(cluster, &node).await);

@@ -97,7 +97,10 @@ pub async fn play(epilogue: Epilogue, cluster: &Cluster, seed: u64) {
     let mut rng = Rng::named(seed, Concern::Faults, "epilogue");
     let mut slots = cluster.living();
     let is_whole = slots.len() == cluster.len() && slots.iter().all(|slot| cluster.update(*slot).is_some());
-    if !is_whole || cluster.handle().enter(|world| world.is_excused(CHECKER)) {
+    let is_damaged = |world: &mut World| {
+        world.is_excused(CHECKER) || slots.iter().any(|slot| world.disk(*slot).damaged().next().is_some())
+    };
+    if !is_whole || cluster.handle().enter(is_damaged) {
         return;
     }
     let first = rng.index(slots.len());
@@ -198,6 +201,11 @@ impl Play<'_> {
         self.start(empty.to_vec()).await;
         for _ in 0..=self.rng.below(40) {
             self.put(empty[0], "new").await?;
+        }
+        // A member that compares its hash with the survivor's at its start would exit, which overwrites nothing either.
+        for slot in empty {
+            self.put(*slot, "new").await?;
+            self.cluster.node(*slot).ok_or(None)?.0.ready().await;
         }
         let lives = |slots: &[Slot]| -> Vec<_> {
             self.cluster

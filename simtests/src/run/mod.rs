@@ -207,7 +207,12 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     harness.observers_stop.set(true);
 
     let (acked, times) = (harness.recorder.acked(), harness.recorder.times());
-    let (history, made) = (harness.recorder.take(), harness.revisions.records());
+    // Clients may get their last responses during an epilogue.
+    let history = match harness.plan.epilogue {
+        Some(_) => harness.recorder.read(History::clone),
+        None => harness.recorder.take(),
+    };
+    let made = harness.revisions.records();
     let evidence = Evidence { history, made, initial: harness.initial.clone() };
     let seen = evidence.seen(harness.plan.settings.auto_compaction != AutoCompaction::None);
     let (work, expected) = (harness.work(), harness.expected());

@@ -41,7 +41,11 @@ const RULES: &[Rule] = &[
     rule("lease-late", &[], "a lease that is not renewed ends"),
     rule("lease-truth", &[], "answers about a lease are true"),
     rule("lease-lost", &[], "a lease that is renewed in time at a healthy member lives"),
-    rule("lost-data", &[Messages], "neither a lost disk nor a copy of member/snap/db loses an acknowledged write"),
+    rule(
+        "lost-data",
+        &[Messages],
+        "neither a lost disk nor a copy of member/snap/db loses an acknowledged write",
+    ),
     rule("stable-leader", &[Messages], "without faults, no load causes an election"),
     rule(
         "bounded-work",

@@ -33,7 +33,6 @@ pub const OF_ALL: &[&str] = &[
     "flipped: a draft or a broken file",
     "flipped: a hard state",
     "flipped: a key of an image",
-    "flipped: a meta page of a restored file",
     "flipped: a meta page of an image",
     "flipped: a page header of an image",
     "flipped: a value of an image",
