@@ -10,8 +10,7 @@ use crate::{
 use bytes::Bytes;
 use detcd_core::{
     Config, Line, Moment, View,
-    checkpoint::{Image, Locator, LogPosition, Summing, Sums, snap},
-    wal::Start,
+    checkpoint::{Image, Located, Locator, LogPosition, Summing, Sums, snap},
 };
 use std::{io, sync::Arc};
 
@@ -67,19 +66,18 @@ async fn write<R: Runtime>(rt: &R, config: &Config, mut image: Image, deadline: 
     disk.sync_dir(files::FOLDER).await
 }
 
-/// Whether `db` is a stop copy. Any write of etcd changes the meta pages in its first block. `names`: the directory's files.
-pub async fn is_stop_copy(disk: &impl Disk, names: &[String]) -> io::Result<bool> {
+/// Whether `db.sums` is there, and has the length of `db`. `names`: the directory's files.
+pub async fn has_sums(disk: &impl Disk, names: &[String]) -> io::Result<bool> {
     if !names.iter().any(|name| name == snap::BACKEND_SUMS) {
         return Ok(false);
     }
     let sums = disk.open(&files::backend_sums()).await?.read_at(0, usize::MAX).await?;
-    let Some(sums) = Sums::decode(&sums).filter(|sums| sums.blocks() > 0) else { return Ok(false) };
-    let mut file = disk.open(&files::backend()).await?;
-    Ok(file.len().await? == sums.image_len() && sums.is_sound(0, &file.read_at(0, Sums::BLOCK).await?))
+    let len = disk.open(&files::backend()).await?.len().await?;
+    Ok(Sums::decode(&sums).is_some_and(|sums| sums.image_len() == len))
 }
 
-/// The last entry in the state of `db`; `None` if the file is damaged.
-pub async fn locate(disk: &impl Disk) -> io::Result<Option<Start>> {
+/// The log position of `db`; `None` if the file is damaged.
+pub async fn locate(disk: &impl Disk) -> io::Result<Option<Located>> {
     let mut file = disk.open(&files::backend()).await?;
     let mut locator = Locator::new(file.len().await?);
     while let Some((offset, len)) = locator.wants() {
@@ -87,7 +85,7 @@ pub async fn locate(disk: &impl Disk) -> io::Result<Option<Start>> {
             return Ok(None);
         }
     }
-    Ok(locator.finish().ok().map(|located| Start { index: located.index, term: located.term }))
+    Ok(locator.finish().ok())
 }
 
 /// The place of a non-empty `db`'s content when the member starts.

@@ -308,8 +308,10 @@ impl BackendFile {
             return Ok(None);
         }
         let name = files::backend();
-        let is_stop_copy = backend_file::is_stop_copy(disk, names).await.map_err(fault("reading", &name))?;
-        let held = backend_file::locate(disk).await.map_err(fault("reading", &name))?;
+        let has_sums = backend_file::has_sums(disk, names).await.map_err(fault("reading", &name))?;
+        let located = backend_file::locate(disk).await.map_err(fault("reading", &name))?;
+        let is_stop_copy = has_sums && !located.is_some_and(|located| located.is_changed);
+        let held = located.map(|located| Start { index: located.index, term: located.term });
         Ok(Some(BackendFile { is_stop_copy, held }))
     }
 }

@@ -40,10 +40,16 @@ impl Drop for Owner {
     }
 }
 
-/// An allocator with free lists. A program has only one: the lists of a thread are not kept apart by allocator.
-pub struct FreeLists<A>(pub A);
+/// An allocator with free lists.
+pub struct FreeLists<A>(A);
 
 impl<A: GlobalAlloc> FreeLists<A> {
+    /// # Safety
+    /// No thread may use two instances: its lists are not kept apart by allocator.
+    pub const unsafe fn new(allocator: A) -> FreeLists<A> {
+        FreeLists(allocator)
+    }
+
     /// Returns this thread's blocks to the allocator. A thread uses its lists from the first call on, and repeats the call
     /// so that an idle thread keeps nothing.
     pub fn reset(&'static self) {

@@ -8,8 +8,7 @@ static ALLOCATOR: Sampled<std::alloc::System> = Sampled(std::alloc::System);
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: Sampled<memory::FreeLists<memory::Allocator>> =
-    Sampled(memory::FreeLists(memory::Allocator));
+static ALLOCATOR: Sampled<memory::Lists> = Sampled(memory::LISTS);
 
 fn main() -> ExitCode {
     #[cfg(feature = "mimalloc")]
@@ -23,8 +22,7 @@ fn main() -> ExitCode {
 #[cfg(feature = "mimalloc")]
 #[allow(unsafe_code, reason = "allocators have no safe interface")]
 mod memory {
-    pub use detcd_runtime_tokio::free_lists::FreeLists;
-    use detcd_runtime_tokio::threads;
+    use detcd_runtime_tokio::{free_lists::FreeLists, threads};
     use mimalloc::MiMalloc;
     use std::{
         alloc::{GlobalAlloc, Layout},
@@ -32,6 +30,10 @@ mod memory {
         thread,
         time::Duration,
     };
+
+    pub type Lists = FreeLists<Allocator>;
+    // SAFETY: the global allocator is the only instance.
+    pub const LISTS: Lists = unsafe { FreeLists::new(Allocator) };
 
     const INTERVAL: Duration = Duration::from_secs(10);
     /// The alignment of all that `mi_malloc` returns.

@@ -48,6 +48,13 @@ fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
     member.terminate();
     fs::hard_link(backend(&member), &copy).unwrap();
     member.start_healthy();
+    member.terminate();
+    // A damaged copy is neither restored nor taken for etcd's file.
+    let mut damaged = fs::read(backend(&member)).unwrap();
+    *damaged.last_mut().unwrap() ^= 1;
+    fs::write(backend(&member), damaged).unwrap();
+    assert!(!etcdutl(&["snapshot", "status", backend(&member).to_str().unwrap()]).status.success());
+    member.start_healthy();
     assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
     assert!(!member.log_text().contains("importing etcd data"));
 

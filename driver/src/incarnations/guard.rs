@@ -131,7 +131,7 @@ impl Guard {
         }
         let known = self.known.peers.len();
         // A member that has promised nothing may start afresh, as operators do until a new cluster works.
-        if !matches!(kind, T::MsgPreVote | T::MsgPreVoteResp | T::MsgVote) && !message.reject {
+        if (is_of_leader(kind) || matches!(kind, T::MsgVoteResp | T::MsgAppResp)) && !message.reject {
             self.known.peers.entry(low(from)).or_insert(sender);
         }
         if is_of_leader(kind) {
@@ -159,12 +159,14 @@ impl Guard {
     /// A message of etcd, or of a version without incarnations.
     fn judge_unmarked(&mut self, message: &Message, kind: T) -> Verdict {
         let is_candidate = matches!(kind, T::MsgVote | T::MsgPreVote) && message.log_term > FOUNDING_TERM;
-        if !self.is_blank || !(is_candidate || is_of_leader(kind)) {
+        // The core would save the term of a rejection, and this member would not be blank at its next start.
+        let brings_term = message.reject && message.term > FOUNDING_TERM;
+        if !self.is_blank || !(is_candidate || brings_term || is_of_leader(kind)) {
             return Verdict::Pass;
         }
         let peer = self.peers.entry(MemberId(message.from)).or_default();
         if peer.cleared == Some(message.term) {
-            self.is_blank = is_candidate;
+            self.is_blank = !is_of_leader(kind);
             Verdict::Pass
         } else if std::mem::replace(&mut peer.is_asked, true) {
             Verdict::Drop
@@ -283,6 +285,8 @@ mod tests {
         assert_eq!([me.judge(&mut vote), me.judge(&mut vote)], [Verdict::Ask, Verdict::Drop]);
         assert_eq!([me.answered(&mut vote, None), me.judge(&mut vote)], [Verdict::Drop, Verdict::Ask]);
         assert_eq!(me.answered(&mut vote, Some(&listed(&[]))), Verdict::Pass);
+        let mut rejection = Message { reject: true, log_term: 0, ..message(T::MsgPreVoteResp, 3, 2) };
+        assert_eq!(me.judge(&mut rejection), Verdict::Ask);
         vote.term += 1;
         assert_eq!(me.judge(&mut vote), Verdict::Ask);
         assert_eq!(me.answered(&mut vote, Some(&listed(&["u"]))), Verdict::Report(Conflict::OwnDataLost));

@@ -9,7 +9,7 @@ use detcd_core::{Line, SeededBug, Span};
 use std::path::{Path, PathBuf};
 
 /// The file that notes a forced cluster, relative to the data directory. etcd ignores it.
-const MARK: &str = "member/forced-new-cluster";
+pub(super) const MARK: &str = "member/forced-new-cluster";
 /// Pause before another attempt to write the file.
 const RETRY: Span = Span::secs(1);
 

@@ -50,9 +50,10 @@ impl Files<'_> {
     }
 
     /// Whether a backend file is the copy of its state that detcd wrote at a clean stop. The member does not need that copy.
-    /// Each transaction of etcd changes a meta page in the first block, so checksums that are left over match no more.
+    /// It may be damaged. Checksums that are left over from before etcd ran do not count: etcd commits a transaction.
     pub fn is_stop_copy(self, backend: &Path) -> bool {
-        self.check_blocks(backend, &Files::sums_of(backend), 1).is_ok()
+        self.check_blocks(backend, &Files::sums_of(backend), 0).is_ok()
+            && !self.locate(backend).is_ok_and(|located| located.is_changed)
     }
 
     /// Whether there is a backend file that is not derived from the checkpoints and the WAL beside it.

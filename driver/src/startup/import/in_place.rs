@@ -119,6 +119,10 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     fs.make_folder(&draft)?;
     // The marker comes first: a non-empty folder without it counts as the old one.
     fs.mark(&draft.join(MARKER))?;
+    // A directory that etcd has run on in between must not be forced again.
+    if fs.exists(data_dir.join(crate::startup::forcing::MARK)) {
+        fs.mark(&work.join(crate::startup::forcing::MARK))?;
+    }
     let (snaps, wals) = (draft.join("snap"), draft.join("wal"));
     make_like(fs, &old_snaps, &snaps)?;
     make_like(fs, &old_wals, &wals)?;
