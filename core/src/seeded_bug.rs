@@ -245,6 +245,14 @@ bugs! {
         "a record whose damaged length leads beyond the file is cut off as torn, with all behind it";
     LastWriteTakenForTorn = "last_write_taken_for_torn", "own", "":
         "damage in the last write of the log is cut off as torn, although no sector is missing";
+    SalvageAppliesForeignBlock = "salvage_applies_foreign_block", "own", "":
+        "salvage applies any chained records, also those of another cluster";
+    SalvageMergesByPosition = "salvage_merges_by_position", "own", "":
+        "salvage takes a stale block for an overwrite, and drops the entries after its first index";
+    SalvageKeepsReplacedTail = "salvage_keeps_replaced_tail", "own", "":
+        "salvage applies uncommitted entries that a later leader has replaced inside a hole";
+    SalvageHidesDamagedEnd = "salvage_hides_damaged_end", "own", "":
+        "salvage takes any damage after the last readable record for a torn write";
     RecordTypeTrusted = "record_type_trusted", "own", "":
         "a record with a damaged type is read as one of that type";
     MovedValuesUnverified = "moved_values_unverified", "own", "":

@@ -2,21 +2,24 @@
 //!
 //! `<data-dir>` and `<peer-urls>` are placeholders that the process fills in.
 use crate::Fault;
+use bytes::Bytes;
 use detcd_core::{
-    MemberId,
-    wal::{Damage, Reader, Replayed, SegmentName},
+    MemberId, SeededBugs,
+    wal::{Base, Damage, Reader, Replayed, SegmentName, account},
 };
 
 /// The log cannot be read to its end. `segment`: the content of the damaged segment; `last`: the name of the last one.
-pub fn of_log(damage: &Damage, reader: Reader, segment: &[u8], last: SegmentName) -> Fault {
+pub fn of_log(damage: &Damage, reader: Reader, segment: &Bytes, last: SegmentName) -> Fault {
     let is_last = last == damage.segment;
     let is_one_bit = reader.is_one_bit(damage, segment);
-    let behind = reader.behind(damage, segment, is_last).and_then(|(behind, _)| behind.finish().ok());
-    let seen = behind.map(|log| log.last_index()).max((!is_last).then(|| last.first_index.saturating_sub(1)));
     let Ok(log) = reader.finish() else {
         return Fault(format!("{damage}. Nothing of the log before it says whose it is. {}", help(None)));
     };
     let whole = log.last_index();
+    let base = Base { members: vec![log.metadata.node_id], ..Base::default() };
+    let left = account(&[(damage.segment, segment.clone())], &base, false, SeededBugs::NONE);
+    let seen =
+        left.kept.last().map(|entry| entry.index).max((!is_last).then(|| last.first_index.saturating_sub(1)));
     let seen = seen.filter(|seen| *seen > whole);
     let seen = seen.map_or(String::new(), |seen| format!(" (up to entry {seen} at least)"));
     let rest = if is_one_bit {

@@ -32,6 +32,7 @@ mod proxy;
 mod recording;
 mod repairs;
 mod retries;
+mod salvage;
 mod service;
 mod serving;
 mod settings;

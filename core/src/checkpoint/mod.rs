@@ -46,7 +46,7 @@ pub use loader::{Damage, Loader, Sink, Walk};
 pub use locate::{Located, Locating, Locator};
 pub use new_cluster::{MemberFiles, new_cluster};
 pub use replay::Replay;
-pub use salvage::{Lost, Salvaged, members_in_log, salvage, voters_in_log};
+pub use salvage::{SalvageOptions, Salvaged, members_in_log, salvage, voters_in_log};
 pub use sums::{Beginning, Summing, Sums};
 
 pub use crate::view::LogPosition;

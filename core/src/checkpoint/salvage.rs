@@ -4,114 +4,88 @@ use super::{
     adopt::{apply_entries, permissive_config},
 };
 use crate::{
-    MemberId,
+    MemberId, SeededBugs,
     raft::membership::{Membership, widened},
-    state::State,
-    wal::{Damage, Replayed, Stretch},
+    state::{State, v2_published},
+    wal::{Account, Base, Replayed, SegmentName, Start, account},
 };
 use alloc::{string::String, vec::Vec};
-use core::ops::RangeInclusive;
+use bytes::Bytes;
 use detcd_proto::{
     Message,
-    etcdserverpb::Metadata,
+    etcdserverpb::{InternalRaftRequest, Request},
     raftpb::{ConfChange, Entry, EntryType},
 };
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SalvageOptions {
+    /// Stop before the first lost entry, in a state that once existed.
+    pub until_lost: bool,
+    /// Also apply records that cannot be proven to be this member's.
+    pub apply_unverified: bool,
+    /// The highest index in the name of a snapshot file, readable or not.
+    pub named_index: u64,
+    pub bugs: SeededBugs,
+}
 
 /// Everything that a damaged member still has.
 #[derive(Debug)]
 pub struct Salvaged {
     pub view: View,
     pub log_position: LogPosition,
-    /// The entries that are missing, ascending. Later ones were applied without them. If there are none, this state once
-    /// existed.
-    pub lost: Vec<RangeInclusive<u64>>,
-    /// The places where one bit of the log had flipped. The records there are saved as they were written.
-    pub mended: Vec<Damage>,
-    /// The reason why entries behind the last one may be missing.
-    pub end: Option<Lost>,
+    pub account: Account,
+    /// The number of `account.kept` that are in `view`: all, except with `until_lost`.
+    pub applied: usize,
 }
 
-#[derive(Debug)]
-pub enum Lost {
-    Damage(Damage),
-    /// There is only an image.
-    Log,
-}
-
-/// Applies all entries of the log that the image lacks. Entries need not be marked as committed: a single member may have
-/// acknowledged them before the mark was written. None if there are neither entries nor an image.
-///
-/// `until_lost`: stop before the first entry that is missing, in a state that once existed.
+/// Applies the entries of the WAL that the checkpoint lacks. Entries need not be marked as committed: a single member may
+/// have acknowledged them before the mark was written. None if there are neither entries nor a checkpoint.
 pub fn salvage(
     loaded: Option<Loaded>,
-    stretches: &[Stretch],
-    until_lost: bool,
+    segments: &[(SegmentName, Bytes)],
+    options: SalvageOptions,
 ) -> Result<Option<Salvaged>, String> {
-    let start = loaded.as_ref().map_or(0, |loaded| loaded.log_position.index);
-    let mut entries = entries_behind(start, stretches);
-    let mut lost = holes(start, &entries);
-    let whole = lost
-        .first()
-        .map_or(entries.len(), |first| entries.partition_point(|entry| entry.index < *first.start()));
-    if until_lost {
-        entries.truncate(whole);
+    let mut base = Base { named_index: options.named_index, ..Base::default() };
+    if let Some(Loaded { view, log_position, .. }) = &loaded {
+        base.start = Start { index: log_position.index, term: log_position.term };
+        base.members = view.members.iter().map(|member| member.id.0).collect();
+        base.voters = Membership::of(&log_position.conf_state).all_voters().iter().map(|id| id.0).collect();
     }
-    if loaded.is_none() && entries.is_empty() {
+    let account = account(segments, &base, options.apply_unverified, options.bugs);
+    let first_lost = account.lost.first().map_or(u64::MAX, |lost| *lost.start());
+    let whole = account.kept.partition_point(|entry| entry.index < first_lost);
+    let applied = if options.until_lost { whole } else { account.kept.len() };
+    if loaded.is_none() && applied == 0 {
         return Ok(None);
     }
-    let has_end = |stretch: &&Stretch| until_lost && stretch.log.last_index() >= start;
-    let damage = stretches.iter().filter(has_end).find_map(|stretch| stretch.damage.clone());
-    let damage = damage.or_else(|| stretches.last()?.damage.clone());
-    let end = if stretches.is_empty() { Some(Lost::Log) } else { damage.map(Lost::Damage) };
 
-    let owner =
-        stretches.iter().map(|stretch| stretch.log.metadata).find(|owner| *owner != Metadata::default());
-    let config = permissive_config(&owner.unwrap_or_default());
+    let config = permissive_config(&account.owner.unwrap_or_default());
     let (mut state, mut log_position) = match loaded {
         Some(Loaded { view, log_position, .. }) => (State::from_view(&config, view), log_position),
         None => (State::new(&config), LogPosition::default()),
     };
-    state
-        .members
-        .remember_limits(stretches.iter().flat_map(|stretch| &stretch.log.learner_limits).copied().collect());
-    let (adjoining, rest) = entries.split_at(whole);
+    state.members.remember_limits(account.learner_limits.clone());
+    let (adjoining, rest) = account.kept[..applied].split_at(whole);
     apply_entries(&mut state, &mut log_position, adjoining.iter())?;
     // Changes of the members build on each other, and a restored cluster gets new members in any case.
-    let rest = rest.iter().filter(|entry| entry.r#type == EntryType::EntryNormal as i32);
-    apply_entries(&mut state, &mut log_position, rest)?;
-    if until_lost {
-        lost.clear();
+    apply_entries(&mut state, &mut log_position, rest.iter().filter(|entry| !changes_members(entry)))?;
+    if let Some(last) = rest.last() {
+        (log_position.index, log_position.term) = (last.index, last.term);
     }
-    let mended = stretches.iter().flat_map(|stretch| stretch.mended.clone()).collect();
-    Ok(Some(Salvaged { view: state.view(), log_position, lost, mended, end }))
+    Ok(Some(Salvaged { view: state.view(), log_position, account, applied }))
 }
 
-/// The entries behind an image at `start`, ascending; some may be missing between them.
-fn entries_behind(start: u64, stretches: &[Stretch]) -> Vec<Entry> {
-    let mut entries: Vec<Entry> = Vec::new();
-    for Stretch { log, .. } in stretches {
-        if let Some(first) = log.entries.first() {
-            // A later leader has replaced these.
-            entries.truncate(entries.partition_point(|entry| entry.index < first.index));
+/// Whether an entry changes the membership, or publishes the name and URLs of a member.
+fn changes_members(entry: &Entry) -> bool {
+    let data = entry.data.clone().unwrap_or_default();
+    let publishes = |request: &Request| v2_published(request).is_some();
+    entry.r#type != EntryType::EntryNormal as i32
+        || match InternalRaftRequest::decode(data.clone()) {
+            Ok(request) => {
+                request.cluster_member_attr_set.is_some() || request.v2.as_deref().is_some_and(publishes)
+            }
+            Err(_) => Request::decode(data).is_ok_and(|request| publishes(&request)),
         }
-        entries.extend_from_slice(&log.entries);
-    }
-    let restored =
-        stretches.iter().find_map(|stretch| stretch.log.restored).map_or(0, |restored| restored.index);
-    // The first entries of a restored cluster only name the members; the state was in the image.
-    entries.retain(|entry| entry.index > start.max(restored));
-    entries
-}
-
-/// The indices that are missing behind `start`.
-fn holes(start: u64, entries: &[Entry]) -> Vec<RangeInclusive<u64>> {
-    let mut next = start + 1;
-    let ends = entries.iter().filter_map(|entry| {
-        let hole = next..=entry.index - 1;
-        next = entry.index + 1;
-        (!hole.is_empty()).then_some(hole)
-    });
-    ends.collect()
 }
 
 /// The members at the end of the log, as far as the log shows.

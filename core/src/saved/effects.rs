@@ -3,7 +3,7 @@ use super::{
     Saved, Writer,
     hidden::{DELETE_RESPONSE, NOTHING, PUT_RESPONSE, TXN_RESPONSE},
 };
-use crate::{Effect, Outcome, Reply, StateUpdate, auth::TokenChange, crc32c};
+use crate::{Effect, Outcome, Reply, StateUpdate, auth::TokenChange, crc32c, wal};
 
 /// The kind of an effect and the CRC-32C of its contents. `None` for a note, on which nothing depends: a new version may
 /// word it differently. `to` is empty and is left empty.
@@ -15,7 +15,7 @@ pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> 
             upto.save(to);
             // The log has clients' values and checksums of them.
             if to.has_real_values() {
-                crc32c::of(bytes).save(to);
+                wal::checksum_without_padding(bytes).save(to);
             }
             0
         }

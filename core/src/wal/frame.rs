@@ -8,6 +8,11 @@ use detcd_proto::{Message, raftpb, walpb};
 
 /// The length word before each record, in bytes.
 pub const WORD: usize = 8;
+/// The fields before a record's data take at most this many bytes.
+pub const FIELDS: usize = 14;
+/// Disks write whole sectors, and file systems allocate whole blocks.
+pub const SECTOR: usize = 512;
+pub const BLOCK: usize = 4096;
 /// No record is this long; a greater length is damage and must not be allocated.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
@@ -48,6 +53,11 @@ impl Stamp {
             Stamp { write, is_last: false } => write,
             Stamp { write, is_last: true } => write % Stamp::WRITES + 1,
         }
+    }
+
+    /// Whether a stamped frame after this one begins a write.
+    pub(super) fn may_end_write(self) -> bool {
+        self.is_last || self.write == 0
     }
 
     fn bits(self) -> u64 {
@@ -93,11 +103,90 @@ pub fn encode(kind: Kind, crc: u32, data: Option<&[u8]>, write: u8, out: &mut al
     out.get_mut(start..start + WORD).expect("reserved above").copy_from_slice(&word.to_le_bytes());
 }
 
-/// Marks the frame that begins here as the last one of its write.
-pub fn end_write(frame: &mut [u8]) {
-    // The top byte of the word.
-    if let Some(top) = frame.get_mut(WORD - 1) {
-        *top |= (Stamp { write: 0, is_last: true }.bits() >> 56) as u8;
+/// Completes the stamped frames of one write: the last frame is marked, and the padding of each frame gets the distance to
+/// the start of the write if it fits (see [`Header::write_start`]).
+pub fn seal(write: &mut [u8]) {
+    let (words, _) = write.as_chunks_mut::<WORD>();
+    let (mut at, mut last) = (0, 0);
+    while let Some(word) = words.get(at).map(|word| u64::from_le_bytes(*word)) {
+        let (body_words, padding_bits) = body_of(word);
+        let place = at as u64 + 1;
+        if place >> padding_bits == 0
+            && let Some(end) = words.get_mut(at + body_words)
+        {
+            *end = (u64::from_le_bytes(*end) | place << (64 - padding_bits)).to_le_bytes();
+        }
+        (last, at) = (at, at + 1 + body_words);
+    }
+    if let Some(word) = words.get_mut(last) {
+        *word = (u64::from_le_bytes(*word) | Stamp { write: 0, is_last: true }.bits()).to_le_bytes();
+    }
+}
+
+/// The CRC-32C of a write with zeros as its padding, which is the same for all versions of the format.
+pub fn checksum_without_padding(mut write: &[u8]) -> u32 {
+    let mut crc = 0;
+    while let Some(word) = word_at(write, 0) {
+        let (body_words, padding_bits) = body_of(word);
+        let Some((frame, rest)) = write.split_at_checked((1 + body_words) * WORD) else { break };
+        let (record, padding) = frame.split_at(frame.len() - padding_bits as usize / 8);
+        crc = chain(chain(crc, record), [0; WORD].split_at(padding.len()).0);
+        write = rest;
+    }
+    chain(crc, write)
+}
+
+/// The words of a frame after its length word, and the bits of padding among them.
+fn body_of(word: u64) -> (usize, u64) {
+    ((word as u32 as usize).div_ceil(WORD), (word >> 56 & 7) * 8)
+}
+
+pub fn word_at(segment: &[u8], at: usize) -> Option<u64> {
+    segment.get(at..)?.first_chunk::<WORD>().map(|word| u64::from_le_bytes(*word))
+}
+
+/// The start of a frame whose length word agrees with the fields of its record. Other bytes do not look like that by
+/// chance. The rest of the frame may be damaged, or lie beyond the end of the file.
+#[derive(Clone, Debug)]
+pub struct Header {
+    pub at: usize,
+    pub kind: Kind,
+    pub crc: u32,
+    pub stamp: Stamp,
+    pub data: Range<usize>,
+}
+
+impl Header {
+    pub fn read(segment: &[u8], at: usize) -> Option<Header> {
+        let (length, stamp) = read_word(word_at(segment, at).filter(|word| *word != 0)?)?;
+        let body = at + WORD;
+        let Fields { kind, crc, data, .. } = Fields::announced(segment.get(body..)?)?;
+        let header = Header { at, kind: Kind::of(kind)?, crc, stamp, data: body + data.start..body + length };
+        (data.end == length).then_some(header)
+    }
+
+    /// The offset of the next frame.
+    pub fn next(&self) -> usize {
+        self.data.end.next_multiple_of(WORD)
+    }
+
+    /// The offset at which the frame's write began, if the padding tells: it holds 1 + the distance in words. Negative if
+    /// the frame was written elsewhere.
+    pub fn write_start(&self, segment: &[u8]) -> Option<i64> {
+        let padding = segment.get(self.data.end..self.next())?;
+        let place = padding.iter().rev().fold(0, |place, byte| place << 8 | i64::from(*byte));
+        (place > 0).then(|| self.at as i64 - (place - 1) * WORD as i64)
+    }
+
+    /// Whether the data are those that were written after a record with the checksum `before`.
+    pub fn follows(&self, segment: &[u8], before: u32) -> bool {
+        segment.get(self.data.clone()).is_some_and(|data| chain(before, data) == self.crc)
+    }
+
+    /// The index of an entry, without a check of its data.
+    pub fn entry_index(&self, segment: &[u8]) -> Option<u64> {
+        let mut data = segment.get(self.data.start..).filter(|_| self.kind == Kind::Entry)?;
+        number(&mut data, 0x08).and_then(|_| number(&mut data, 0x10)).and_then(|_| number(&mut data, 0x18))
     }
 }
 
@@ -156,12 +245,18 @@ pub struct Fields {
 impl Fields {
     /// The record at the beginning of `bytes`, which tells its own length.
     pub fn read(bytes: &[u8]) -> Option<Fields> {
+        Fields::announced(bytes).filter(|fields| fields.data.end <= bytes.len())
+    }
+
+    /// Like [`Fields::read`], but the data may end beyond `bytes`.
+    #[inline]
+    fn announced(bytes: &[u8]) -> Option<Fields> {
         let mut rest = bytes;
         let kind = i64::try_from(number(&mut rest, 0x08)?).ok()?;
         let crc = u32::try_from(number(&mut rest, 0x10)?).ok()?;
         let has_data = kind != Kind::Crc as i64;
         let len = if has_data { number(&mut rest, 0x1a)? } else { 0 };
-        let len = usize::try_from(len).ok().filter(|len| *len <= rest.len())?;
+        let len = usize::try_from(len).ok().filter(|len| *len <= RECORD_BYTES_MAX)?;
         let start = bytes.len() - rest.len();
         Some(Fields { kind, crc, data: start..start + len, has_data })
     }

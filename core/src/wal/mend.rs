@@ -1,12 +1,9 @@
 //! Reads a record although one bit of its frame has flipped. The checksum tells which one.
 #![deny(clippy::indexing_slicing)]
-use super::frame::{self, Fields, Kind, WORD};
+use super::frame::{self, BLOCK, FIELDS, Fields, Kind, SECTOR, WORD};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
-
-/// The fields before a record's data take at most this many bytes.
-const HEAD: usize = 18;
 
 /// A record as it was written.
 pub struct Mended {
@@ -32,7 +29,14 @@ pub fn mended(segment: &[u8], at: usize, before: u32, expected: Option<Kind>) ->
     {
         return Some(Mended { record, next: next(fields.data.end), wrong: at });
     }
-    let (record, wrong) = mended_body(bytes.get(..length?)?, before, expected)?;
+    let body = bytes.get(..length?)?;
+    // Any damage looks like one flipped bit with a probability of bits / 2^32: 1 in 500 for a megabyte. In a large record,
+    // a sector of zeros is the likelier explanation.
+    let sectors = body.get((at + WORD).wrapping_neg() % SECTOR..).unwrap_or_default();
+    if body.len() > BLOCK && sectors.chunks_exact(SECTOR).any(|sector| sector.iter().all(|byte| *byte == 0)) {
+        return None;
+    }
+    let (record, wrong) = mended_body(body, before, expected)?;
     Some(Mended { record, next: next(length?), wrong: at + WORD + wrong })
 }
 
@@ -73,7 +77,7 @@ fn mended_body(body: &[u8], before: u32, expected: Option<Kind>) -> Option<(walp
     }
     // In the type or a length: few flips make a record whose checksum is right.
     let mut flipped = Vec::from(body);
-    (0..HEAD.min(body.len()) * 8).find_map(|bit| {
+    (0..FIELDS.min(body.len()) * 8).find_map(|bit| {
         *flipped.get_mut(bit / 8)? ^= 1 << (bit % 8);
         let fields = Fields::read(&flipped).filter(|fields| fields.data.end == flipped.len());
         let mended = fields.and_then(|fields| sound(&fields, &flipped, before, expected));

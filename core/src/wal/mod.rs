@@ -5,27 +5,33 @@
 //! exchanged. Only the last write can be incomplete, and it was never acknowledged.
 //!
 //! `writer` encodes; `reader` reads back; `tear` finds the end of an interrupted write, where the driver cuts the file
-//! ([`Tail::good_bytes`]). [`Replayed::check`] says whether the log continues a checkpoint. `stretches` reads what damage has
-//! left, with flipped bits put right by `mend`.
+//! ([`Tail::good_bytes`]). [`Replayed::check`] says whether the log continues a checkpoint. Where a member
+//! refuses to start, [`account`] tells what is left: `runs` finds the intact records, with flipped bits corrected by `mend`,
+//! `origin` decides which are this member's, and `merge` makes one log of them.
+mod account;
 mod damage;
 mod frame;
 pub(crate) mod hex;
 mod limits;
 mod mend;
+mod merge;
+mod origin;
 mod reader;
 mod replayed;
+mod runs;
 mod segment;
-mod stretches;
 mod tear;
 mod writer;
 
+pub use account::{Account, Base, End, Stray, StrayKind, account};
 pub use damage::Damage;
 pub use frame::Stamp;
+pub(crate) use frame::checksum_without_padding;
 pub use limits::LearnerLimit;
+pub use merge::Superseded;
 pub use reader::{Reader, owner};
 pub use replayed::{FOUNDING_TERM, Gap, Replayed, Start, Tail};
 pub use segment::{SegmentName, contiguous_segments, obsolete_segments};
-pub use stretches::{Stretch, Stretches};
 pub use writer::Writer;
 
 #[cfg(test)]

@@ -4,8 +4,7 @@ use super::{
     SegmentName,
     damage::{Damage, Why},
     frame::{self, Frame, Kind, Stamp},
-    limits,
-    mend::{self, Mended},
+    limits, mend,
     replayed::{FOUNDING_TERM, Gap, Replayed, Start, Tail},
     tear,
 };
@@ -53,13 +52,13 @@ impl Reader {
     /// Reads one whole segment file. Only the last one may end in a torn record.
     pub fn segment(&mut self, name: SegmentName, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
         self.follows(name)?;
-        self.records(name, bytes, |at| frame::decode(bytes, at), 0, is_last)
+        self.records(name, bytes, |at| frame::decode(bytes, at), is_last)
     }
 
     /// Like [`Reader::segment`], but the entries' data are parts of `bytes` instead of copies.
     pub fn shared_segment(&mut self, name: SegmentName, bytes: &Bytes, is_last: bool) -> Result<(), Damage> {
         self.follows(name)?;
-        self.records(name, bytes, |at| frame::decode_shared(bytes, at), 0, is_last)
+        self.records(name, bytes, |at| frame::decode_shared(bytes, at), is_last)
     }
 
     fn follows(&self, name: SegmentName) -> Result<(), Damage> {
@@ -78,32 +77,36 @@ impl Reader {
         name: SegmentName,
         bytes: &[u8],
         decode: impl Fn(usize) -> Frame,
-        from: usize,
         is_last: bool,
     ) -> Result<(), Damage> {
-        let mut at = from;
-        let mut torn = false;
-        if from == 0 {
-            (self.place, self.is_first) = (0, name.seq == 0);
-        }
+        let (mut at, mut write_start, mut torn) = (0, 0, false);
+        (self.place, self.is_first) = (0, name.seq == 0);
         loop {
             let why = match decode(at) {
                 Frame::Record { record, next, stamp } => match self.record(record) {
                     Ok(()) => {
                         (at, self.stamp) = (next, stamp);
+                        if stamp.may_end_write() {
+                            write_start = next;
+                        }
                         continue;
                     }
                     Err(why) => why,
                 },
                 // Zeros of a preallocated file. An earlier segment is followed by the next one's checksum.
-                Frame::End if !is_last || is_zero(bytes, at) => break,
+                Frame::End if !is_last || tear::is_zero(bytes, at..bytes.len()) => break,
                 Frame::End | Frame::Broken => Why::Frame,
             };
+            let marks = self.log.snapshots.iter().map(|mark| mark.index);
+            let known =
+                [self.log.last_index(), self.log.hard_state.commit, name.first_index.saturating_sub(1)];
+            let last_index = marks.chain(known).max().unwrap_or(0);
+            let end = tear::End { at, write_start, stamp: self.stamp, crc: self.crc, last_index };
             // A segment gets its name after its head is synced.
             torn = is_last
                 && self.expected().is_none()
                 && matches!(why, Why::Frame | Why::Crc)
-                && tear::is_interrupted(bytes, at, self.stamp, self.crc, self.bugs);
+                && tear::is_interrupted(bytes, &end, &[], self.bugs);
             if torn {
                 break;
             }
@@ -123,78 +126,18 @@ impl Reader {
         Ok(())
     }
 
-    /// Continues at a damaged place of the last segment if only one bit is wrong there, and returns the next damage. None
-    /// if more is wrong.
-    pub fn over(&mut self, damage: &Damage, bytes: &[u8], is_last: bool) -> Option<Result<(), Damage>> {
-        let at = usize::try_from(damage.offset).ok()?;
-        let Mended { record, next, .. } = mend::mended(bytes, at, self.crc, self.expected())?;
-        self.record(record).ok()?;
-        Some(self.records(damage.segment, bytes, |at| frame::decode(bytes, at), next, is_last))
-    }
-
     /// Whether only one bit is wrong at a damaged place.
     pub fn is_one_bit(&self, damage: &Damage, bytes: &[u8]) -> bool {
         let at = usize::try_from(damage.offset);
         at.is_ok_and(|at| mend::mended(bytes, at, self.crc, self.expected()).is_some())
     }
 
-    /// Continues after a damaged place of the last segment, as the beginning of a separate log, and returns the next
-    /// damage with it. The checksum of a record vouches for the record after it, whatever came before. None if no
-    /// record there can be trusted.
-    pub fn behind(
-        &self,
-        damage: &Damage,
-        bytes: &[u8],
-        is_last: bool,
-    ) -> Option<(Reader, Result<(), Damage>)> {
-        let from = usize::try_from(damage.offset).ok()?;
-        for at in (from..bytes.len()).step_by(frame::WORD) {
-            if let Frame::Record { record, next, .. } = frame::decode(bytes, at)
-                && let Frame::Record { record: follower, .. } = frame::decode(bytes, next)
-                && frame::chain(record.crc, &follower.data.unwrap_or_default()) == follower.crc
-            {
-                let mut reader = Reader {
-                    log: Replayed {
-                        hard_state: self.log.hard_state,
-                        snapshots: self.log.snapshots.clone(),
-                        restored: self.log.restored,
-                        learner_limits: self.log.learner_limits.clone(),
-                        ..Replayed::default()
-                    },
-                    metadata: self.metadata,
-                    crc: record.crc,
-                    // Not at the beginning of the segment.
-                    place: usize::MAX / 2,
-                    ..Reader::new(self.bugs)
-                };
-                // After a gap, the entry is sound and only its index was not expected. A record behind the damage is whole.
-                if matches!(damage.why, Why::Gap { .. }) || at > from {
-                    reader.content(record).ok();
-                }
-                let decode = |at| frame::decode(bytes, at);
-                let rest = reader.records(damage.segment, bytes, decode, next, is_last);
-                return Some((reader, rest));
-            }
-        }
-        None
-    }
-
-    /// The content up to the damage, even if nothing there names the owner.
-    pub fn content_so_far(mut self) -> Replayed {
-        self.drop_unsure();
-        Replayed {
-            metadata: self.metadata.unwrap_or_default(),
-            tail: self.tail.unwrap_or_default(),
-            ..self.log
-        }
-    }
-
     /// The content up to the damage, if there was any. [`Replayed::check`] tells whether a member can start from it.
-    pub fn finish(self) -> Result<Replayed, Damage> {
-        let has_owner = self.metadata.is_some();
-        let log = self.content_so_far();
-        let Tail { segment, good_bytes: offset, .. } = log.tail;
-        if has_owner { Ok(log) } else { Err(Damage { segment, offset, why: Why::MetadataMissing }) }
+    pub fn finish(mut self) -> Result<Replayed, Damage> {
+        self.drop_unsure();
+        let tail = self.tail.unwrap_or_default();
+        let damage = Damage { segment: tail.segment, offset: tail.good_bytes, why: Why::MetadataMissing };
+        Ok(Replayed { metadata: self.metadata.ok_or(damage)?, tail, ..self.log })
     }
 
     /// A segment begins with the checksum of the last one and the owner.
@@ -361,11 +304,4 @@ impl Reader {
         self.log.entries.push(entry);
         Ok(())
     }
-}
-
-/// Whether nothing was written from here to the end of the file.
-fn is_zero(segment: &[u8], from: usize) -> bool {
-    // Without an end in each chunk, the compiler compares many bytes at once.
-    let mut chunks = segment.get(from..).unwrap_or_default().chunks(4096);
-    chunks.all(|chunk| chunk.iter().fold(0, |all, byte| all | byte) == 0)
 }

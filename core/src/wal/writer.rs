@@ -30,8 +30,6 @@ pub struct Writer {
     buffer: Vec<u8>,
     /// The number of the next write, for [`Stamp`](frame::Stamp); 0 in a replay of a version without stamps.
     write: u8,
-    /// The last frame's place in the buffer.
-    last_frame: usize,
     /// The bytes taken so far, in all segments.
     written: u64,
     /// Something was saved and not taken yet. A segment's head alone is not worth a write.
@@ -54,7 +52,6 @@ impl Writer {
             crc: 0,
             buffer: Vec::new(),
             write: Stamp::default().next_write(),
-            last_frame: 0,
             written: 0,
             dirty: false,
             scratch: Vec::new(),
@@ -79,7 +76,6 @@ impl Writer {
             crc: log.tail.crc,
             buffer: Vec::new(),
             write: log.tail.stamp.next_write(),
-            last_frame: 0,
             written: 0,
             dirty: false,
             scratch: Vec::new(),
@@ -146,7 +142,7 @@ impl Writer {
         }
         self.dirty = false;
         if self.write > 0 {
-            frame::end_write(self.buffer.get_mut(self.last_frame..).unwrap_or_default());
+            frame::seal(&mut self.buffer);
             self.write = Stamp { write: self.write, is_last: true }.next_write();
         }
         let segment = self.segment;
@@ -168,13 +164,15 @@ impl Writer {
         self.state();
     }
 
-    /// Writes as etcd does.
+    /// Writes as etcd does. Call it before anything is saved.
     #[cfg(test)]
     pub fn without_stamps(mut self) -> Writer {
-        (self.write, self.buffer) = (0, Vec::new());
-        self.crc = 0;
-        self.head();
-        self.mark(&walpb::Snapshot::default());
+        self.write = 0;
+        if !core::mem::take(&mut self.buffer).is_empty() {
+            self.crc = 0;
+            self.head();
+            self.mark(&walpb::Snapshot::default());
+        }
         self
     }
 
@@ -212,12 +210,11 @@ impl Writer {
     /// Saves the content of `scratch`.
     fn record(&mut self, kind: Kind) {
         self.crc = frame::chain(self.crc, &self.scratch);
-        self.last_frame = self.buffer.len();
         frame::encode(kind, self.crc, Some(&self.scratch), self.write, &mut self.buffer);
     }
 }
 
 crate::saved::saved!(struct Writer {
     metadata, state, last_index, limit, limited_upto, segment, segment_bytes_max, offset, crc, buffer, written, dirty;
-    last_frame, scratch
+    scratch
 } since 2 { write });

@@ -9,7 +9,7 @@ use crate::{
 };
 use detcd_core::{
     Config, Span,
-    checkpoint::{Loaded, Salvaged, salvage},
+    checkpoint::{Loaded, SalvageOptions, Salvaged, salvage},
 };
 use detcd_proto::etcdserverpb as pb;
 use std::{collections::BTreeMap, fmt};
@@ -155,8 +155,8 @@ fn whole_log() -> Vec<Case> {
                     log.extend_from_within(last.start..last.start + last.len() / 2);
                 });
             },
-            "repairing path",
-            ServesAll,
+            frame,
+            Refuses,
             All,
         ),
         case(
@@ -451,13 +451,14 @@ async fn start_on(cluster: &Cluster, config: &Config, disk: Files) -> (Does, Str
 
 /// `writes`: the index of each write's entry in the log. The first entries may have been removed.
 fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
-    let (image, stretches) = (|| disk.newest_sound_image(), disk.stretches());
+    let (image, wal) = (|| disk.newest_sound_image(), disk.wal());
+    let options = |until_lost| SalvageOptions { until_lost, ..SalvageOptions::default() };
     let load = |salvaged: Salvaged| {
-        let Salvaged { view, log_position, lost, .. } = salvaged;
+        let Salvaged { view, log_position, account, .. } = salvaged;
         let (revision, found) = files::contents(&Loaded { view, log_position, storage_version: None });
-        (revision, found, lost)
+        (revision, found, account.lost)
     };
-    let Some((revision, found, lost)) = salvage(image(), &stretches, false).unwrap().map(load) else {
+    let Some((revision, found, lost)) = salvage(image(), &wal, options(false)).unwrap().map(load) else {
         return Saves::Nothing;
     };
     let is_lost = |write: &usize| {
@@ -471,8 +472,8 @@ fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
     let left = (0..WRITES).filter(|write| !is_lost(write));
     let left: State = left.map(|write| (key(write), value(write))).collect();
     assert_eq!(found, left, "only {lost:?} is missing");
-    if let Some((revision, found, lost)) = salvage(image(), &stretches, true).unwrap().map(load) {
-        assert_eq!((found, lost), (state_at(revision), Vec::new()), "revision {revision} is as it was");
+    if let Some((revision, found, _)) = salvage(image(), &wal, options(true)).unwrap().map(load) {
+        assert_eq!(found, state_at(revision), "revision {revision} is as it was");
     }
     Saves::Rest
 }

@@ -1,8 +1,9 @@
 //! The files of a stopped member, and ways to damage them.
+use bytes::Bytes;
 use detcd_core::{
     KeyRange, SeededBugs,
     checkpoint::{Loaded, Loader, Summing, Sums},
-    wal::{SegmentName, Stretch, Stretches},
+    wal::{Base, SegmentName, account},
 };
 use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
@@ -131,19 +132,14 @@ impl Files {
             let digits = data[at..].iter().take_while(|byte| byte.is_ascii_digit()).copied().collect();
             String::from_utf8(digits).ok()?.parse().ok()
         };
-        let stretches = self.stretches();
-        let entries = stretches.iter().flat_map(|stretch| &stretch.log.entries);
+        let entries = account(&self.wal(), &Base::default(), false, SeededBugs::NONE).kept.into_iter();
         entries.filter_map(|entry| Some((number(entry.data.as_ref()?)?, entry.index))).collect()
     }
 
-    /// The input of `etcdutl salvage`: the readable parts of the log.
-    pub fn stretches(&self) -> Vec<Stretch> {
-        let (mut stretches, names) = (Stretches::default(), self.segments());
-        for name in &names {
-            let segment = SegmentName::parse(name.rsplit('/').next().unwrap()).unwrap();
-            stretches.segment(segment, &self.0[name], Some(name) == names.last());
-        }
-        stretches.finish()
+    /// The input of `etcdutl salvage`: the segments of the WAL.
+    pub fn wal(&self) -> Vec<(SegmentName, Bytes)> {
+        let name = |path: &str| SegmentName::parse(path.rsplit('/').next().unwrap()).unwrap();
+        self.segments().iter().map(|path| (name(path), self.0[path].clone().into())).collect()
     }
 }
 

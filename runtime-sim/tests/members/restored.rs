@@ -190,7 +190,7 @@ fn a_log_without_the_restored_state_does_not_replace_a_damaged_image() {
             cluster.start(&config).await.err().expect("there is nothing to serve")
         });
         assert!(why.contains("only a snapshot holds the state at entry 1"), "{why}");
-        let saved = salvage(None, &Files(disk).stretches(), false).unwrap();
+        let saved = salvage(None, &Files(disk).wal(), Default::default()).unwrap();
         assert!(saved.is_none(), "the log alone makes no state that there was");
     }
 }

@@ -1,17 +1,20 @@
 //! `salvage`: saves the readable part of a damaged data directory as a snapshot. Not in etcdutl.
 //!
-//! Starts with the newest intact checkpoint and replays every readable entry of the log from there, also those behind damage.
-//! Damage before the checkpoint loses nothing.
+//! Starts with the newest intact checkpoint, applies the entries of the WAL from there, also those after damage, and reports
+//! what became of every index.
 
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::Args;
-use detcd_core::checkpoint::{Image, Loaded, Lost, Salvaged, salvage, snap};
-use detcd_core::wal::{SegmentName, Stretch, Stretches};
+use detcd_core::checkpoint::{Image, Loaded, SalvageOptions, Salvaged, salvage, snap};
+use detcd_core::wal::{Account, End, SegmentName, Stray, StrayKind, Superseded};
 use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 use super::{log, log_folder};
 use crate::cli::{Exit, write_out};
@@ -21,9 +24,14 @@ use crate::go::describe;
 const AFTER_HELP: &str = "\
 For a cluster without any healthy member. If one is healthy, remove this member and add it again instead.
 
+Exit code: 0 if nothing is lost; 7 if the snapshot was written and changes are or may be lost; 1 if none was written.
+
 Example:
   etcdutl salvage --data-dir default.etcd saved.db
   etcdutl snapshot restore saved.db --data-dir new.etcd";
+
+/// The exit code after a loss. etcd's tools use 1 to 6 and 128.
+const LOSS: u8 = 7;
 
 /// Saves the readable part of a damaged data directory as a snapshot
 ///
@@ -40,6 +48,9 @@ pub struct SalvageArgs {
     /// Stop before the first change that is lost, in a state that once existed
     #[arg(long)]
     until_lost: bool,
+    /// Also apply records that cannot be proven to be this member's; they may be another cluster's
+    #[arg(long)]
+    apply_unverified: bool,
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
 }
@@ -49,18 +60,34 @@ impl SalvageArgs {
         let [file] = self.words.as_slice() else {
             return Err(Exit::bad_args("salvage requires exactly one argument"));
         };
-        self.salvage(Path::new(file)).map_err(Exit::error).and_then(|text| write_out(text.as_bytes()))
+        let (text, has_loss) = self.salvage(Path::new(file)).map_err(Exit::error)?;
+        write_out(text.as_bytes())?;
+        if has_loss { Err(Exit::silent(LOSS)) } else { Ok(()) }
     }
 
-    fn salvage(&self, file: &Path) -> Result<String, String> {
+    /// Returns the report, and whether something is or may be lost.
+    fn salvage(&self, file: &Path) -> Result<(String, bool), String> {
         let folder = &self.data_dir;
         let lock = files::open(folder)?;
-        flock(&lock, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| format!("{} is in use: stop the member first", folder.display()))?;
-        let loaded = self.newest_image(&folder.join(snap::FOLDER))?;
-        let stretches = stretches(&log_folder(folder))?;
-        let Salvaged { view, log_position, lost, mended, end } =
-            salvage(loaded, &stretches, self.until_lost)?
+        // Other errors mean that the file system has no locks.
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Err(format!("{} is in use: stop the member first", folder.display()));
+        }
+        let snaps = folder.join(snap::FOLDER);
+        let names = files::names_if_any(&snaps)?;
+        let named = names.iter().map(|name| name.strip_suffix(snap::BROKEN).unwrap_or(name));
+        let named =
+            named.filter_map(|name| snap::parse_image_name(name).or(snap::parse_name(name).map(|it| it.1)));
+        let options = SalvageOptions {
+            until_lost: self.until_lost,
+            apply_unverified: self.apply_unverified,
+            named_index: named.max().unwrap_or(0),
+            ..SalvageOptions::default()
+        };
+        let image = self.newest_image(&snaps, &names);
+        let is_suspect = image.as_ref().is_some_and(|image| image.is_suspect);
+        let Salvaged { view, log_position, account, applied } =
+            salvage(image.map(|image| image.loaded), &segments(&log_folder(folder))?, options)?
                 .ok_or("neither a checkpoint nor an entry of the log is readable")?;
         let (index, revision, keys) = (log_position.index, view.keyspace.revision(), view.keyspace.len());
         files::write_snapshot(file, Image::new(view, &log_position))?;
@@ -70,71 +97,111 @@ impl SalvageArgs {
             "Saved as {}: {keys} keys at revision {revision}, up to log index {index}\n",
             file.display()
         );
-        for damage in mended {
-            text += &format!("Corrected one flipped bit: {damage}\n");
+        if is_suspect {
+            text += "The checkpoint has a wrong checksum: some values may be corrupt\n";
         }
-        for lost in &lost {
-            text += &match (lost.start(), lost.end()) {
-                (first, last) if first == last => format!("Lost: the change of log index {first}\n"),
-                (first, last) => format!("Lost: the changes of log indices {first} to {last}\n"),
-            };
-        }
-        if !lost.is_empty() {
-            // Each entry makes one revision at most.
-            let bump: u64 = lost.iter().map(|lost| lost.end() - lost.start() + 1).sum();
-            text += &format!(
-                "Later changes were made without them; --until-lost leaves those out. Revisions can be lower than before by up to \
-                 {bump}: restore with --bump-revision {bump} --mark-compacted\n"
-            );
-        }
-        text += &match end {
-            Some(Lost::Damage(damage)) => format!("Later changes are lost: {damage}\n"),
-            Some(Lost::Log) => "Later changes are lost: the log is not readable\n".to_string(),
-            None => "The log was read to its end\n".to_string(),
-        };
-        Ok(text)
+        text.extend(report(&account, applied).into_iter().map(|line| line + "\n"));
+        Ok((text, is_suspect || account.has_loss()))
     }
 
-    fn newest_image(&self, folder: &Path) -> Result<Option<Loaded>, String> {
-        let names = files::names_if_any(folder)?;
-        let images = names.iter().filter_map(|name| {
+    /// The usable checkpoint with the highest index. `db` is one of them.
+    fn newest_image(&self, folder: &Path, names: &[String]) -> Option<Checkpoint> {
+        let mut images: Vec<(u64, PathBuf, Option<PathBuf>)> = Vec::new();
+        for name in names {
             // A member renamed this damaged checkpoint; --skip-hash-check may still use it.
             let aside = name.strip_suffix(snap::BROKEN);
             let suffix = if aside.is_some() { snap::BROKEN } else { "" };
-            Some((snap::parse_image_name(aside.unwrap_or(name))?, suffix))
-        });
-        let mut images: Vec<(u64, &str)> = images.collect();
-        images.sort_unstable_by_key(|(index, suffix)| (Reverse(*index), *suffix));
-        for (index, suffix) in images {
-            let path = &folder.join(snap::image_name(index) + suffix);
-            let sums = files::check_sums(path, &folder.join(snap::sums_name(index) + suffix));
-            let why = match (sums, self.skip_hash_check) {
-                (Err(why), false) => why,
-                (sums, _) => match files::load(path) {
-                    Ok(loaded) => {
-                        if let Err(why) = sums {
-                            log_problem("warn", "using a damaged checkpoint", path, &why);
-                        }
-                        return Ok(Some(loaded));
-                    }
-                    Err(why) => why,
-                },
-            };
-            log_problem("warn", "cannot read a checkpoint", path, &why);
+            if let Some(index) = snap::parse_image_name(aside.unwrap_or(name)) {
+                images.push((index, folder.join(name), Some(folder.join(snap::sums_name(index) + suffix))));
+            }
         }
-        let backend = folder.join(snap::BACKEND);
-        if !files::has_backend(folder) {
-            return Ok(None);
+        if files::has_backend(folder) {
+            let (path, sums) = (folder.join(snap::BACKEND), folder.join(format!("{}.sums", snap::BACKEND)));
+            // If its index is unreadable, it is tried last.
+            let (index, is_changed) = files::locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
+            // etcd leaves the checksums as they are when it writes to the file.
+            let sums = (sums.exists() && !is_changed).then_some(sums);
+            images.push((index, path, sums));
         }
-        files::load(&backend).map(Some).or_else(|why| {
-            log_problem(
-                "warn",
-                "cannot read the backend file; data that only it contained is lost",
-                &backend,
-                &why,
-            );
-            Ok(None)
+        images.sort_by_key(|(index, path, sums)| (Reverse(*index), sums.is_none(), path.clone()));
+        images.into_iter().find_map(|(_, path, sums)| {
+            let checked = sums.map_or(Ok(()), |sums| files::check_sums(&path, &sums));
+            let loaded =
+                if self.skip_hash_check { Ok(()) } else { checked.clone() }.and_then(|()| files::load(&path));
+            let loaded =
+                loaded.map_err(|why| log_problem("warn", "cannot read a checkpoint", &path, &why)).ok()?;
+            if let Err(why) = &checked {
+                log_problem("warn", "using a damaged checkpoint", &path, why);
+            }
+            Some(Checkpoint { loaded, is_suspect: checked.is_err() })
         })
+    }
+}
+
+struct Checkpoint {
+    loaded: Loaded,
+    /// Its checksums are wrong.
+    is_suspect: bool,
+}
+
+/// The lines that tell what became of each index. `applied`: the number of kept entries in the snapshot.
+fn report(account: &Account, applied: usize) -> Vec<String> {
+    let Account { start, kept, lost, .. } = account;
+    let mut lines = Vec::new();
+    lines.extend((*start > 0).then(|| format!("In the checkpoint: {}", indices(&(1..=*start)))));
+    let (applied, left_out) = kept.split_at(applied);
+    for (label, entries) in [("Kept", applied), ("Left out by --until-lost", left_out)] {
+        for run in entries.chunk_by(|one, next| one.index + 1 == next.index) {
+            let range = run.first().zip(run.last()).map(|(first, last)| first.index..=last.index);
+            lines.extend(range.map(|range| format!("{label}: {}", indices(&range))));
+        }
+    }
+    for Superseded { indices: range, term } in &account.superseded {
+        lines.push(format!("Superseded by a later leader: {} of term {term}", indices(range)));
+    }
+    lines.extend(account.mended.iter().map(|damage| format!("Corrected one flipped bit: {damage}")));
+    lines.extend(account.damages.iter().map(|damage| format!("Damaged: {damage}")));
+    for Stray { kind, segment, offset, indices: range } in &account.strays {
+        let (label, what, advice) = match kind {
+            StrayKind::Stale => ("Ignored", "stale records", ""),
+            StrayKind::Foreign => ("Ignored", "records of another member or cluster", ""),
+            StrayKind::Torn => ("Ignored", "records of a torn write", ""),
+            StrayKind::Unverified => (
+                "Possibly lost",
+                "records that may be another cluster's",
+                "; --apply-unverified applies them",
+            ),
+        };
+        let range = range.as_ref().map_or(String::new(), |range| format!(", with {}", indices(range)));
+        lines.push(format!("{label}: {what}{range} (segment {segment}, byte {offset}){advice}"));
+    }
+    for lost in lost {
+        let plural = if lost.start() == lost.end() { "" } else { "s" };
+        lines.push(format!("Lost: the change{plural} of {}", indices(lost)));
+    }
+    if let Some(first) = lost.first() {
+        if applied.last().is_some_and(|last| last.index > *first.start()) {
+            lines.push("Later changes were made without them; --until-lost leaves those out".to_string());
+        }
+        // Each entry makes one revision at most.
+        let bump = lost.iter().map(|lost| lost.end() - lost.start() + 1).sum::<u64>() + left_out.len() as u64;
+        lines.push(format!(
+            "Revisions can be lower than before by up to {bump}: restore with --bump-revision {bump} --mark-compacted"
+        ));
+    }
+    lines.push(match (&account.end, account.damages.first()) {
+        (End::Damaged(damage), _) => format!("Later changes are lost: {damage}"),
+        (End::NoLog, _) => "Later changes are lost: the log is not readable".to_string(),
+        (End::Whole, Some(damage)) if !left_out.is_empty() => format!("Later changes are lost: {damage}"),
+        (End::Whole, _) => "The log was read to its end".to_string(),
+    });
+    lines
+}
+
+fn indices(range: &RangeInclusive<u64>) -> String {
+    match (range.start(), range.end()) {
+        (first, last) if first == last => format!("log index {first}"),
+        (first, last) => format!("log indices {first} to {last}"),
     }
 }
 
@@ -142,16 +209,13 @@ fn log_problem(level: &str, what: &str, path: &Path, why: &str) {
     log(level, what, &serde_json::json!({ "path": path, "error": why }));
 }
 
-/// The readable parts of the log.
-fn stretches(folder: &Path) -> Result<Vec<Stretch>, String> {
-    let mut segments: Vec<SegmentName> =
+fn segments(folder: &Path) -> Result<Vec<(SegmentName, Bytes)>, String> {
+    let mut names: Vec<SegmentName> =
         files::names_if_any(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
-    segments.sort();
-    let mut stretches = Stretches::default();
-    for segment in &segments {
-        let path = folder.join(segment.file_name());
-        let bytes = fs::read(&path).map_err(|error| describe("read", &path, &error))?;
-        stretches.segment(*segment, &bytes, segments.last() == Some(segment));
-    }
-    Ok(stretches.finish())
+    names.sort();
+    let read = |name: SegmentName| {
+        let path = folder.join(name.file_name());
+        Ok((name, fs::read(&path).map_err(|error| describe("read", &path, &error))?.into()))
+    };
+    names.into_iter().map(read).collect()
 }

@@ -1,6 +1,5 @@
 //! Flipped bits, lost sectors and interrupted writes: no record that was synced is lost silently.
 use super::*;
-use crate::wal::Stretch;
 
 /// Zeros behind the log, as in a preallocated file.
 const ZEROS: usize = 600;
@@ -38,12 +37,9 @@ fn segmented() -> Files {
     files
 }
 
-fn stretches(files: &Files) -> Vec<Stretch> {
-    let mut stretches = Stretches::default();
-    for (at, (name, content)) in files.0.iter().enumerate() {
-        stretches.segment(*name, content, at + 1 == files.0.len());
-    }
-    stretches.finish()
+fn left(files: &Files) -> Account {
+    let segments: Vec<_> = files.0.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))).collect();
+    account(&segments, &Base::default(), true, SeededBugs::NONE)
 }
 
 /// Either damage is reported, and the whole log can still be salvaged, or nothing is missing.
@@ -73,11 +69,8 @@ fn any_flipped_bit_is_found_and_put_right() {
                         harmless += 1;
                     }
                     Err(_) => {
-                        let left = stretches(&files);
-                        let is_whole = left.iter().flat_map(|left| &left.log.entries).eq(&whole.entries);
-                        let ends =
-                            left.iter().map(|left| (left.log.last_index(), &left.damage)).collect::<Vec<_>>();
-                        assert!(is_whole, "{at}: {ends:?}");
+                        let left = left(&files);
+                        assert!(left.kept == whole.entries, "{at}: {left:?}");
                         found += 1;
                     }
                 }
@@ -104,7 +97,7 @@ fn lose_sectors(bytes: &mut [u8], from: usize, lost: impl Fn(usize) -> bool) {
 fn a_missing_sector_with_one_bit_is_no_damage() {
     let mut cut = 0;
     for ones in 300..500 {
-        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
+        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG).without_stamps());
         writer.save(&[entry(1, 1, 8)], None);
         files.write(&mut writer);
         let data = [vec![7; ones], vec![0; 30], vec![16]].concat();
@@ -177,7 +170,7 @@ proptest! {
         let lost = lost % (pages - 1) * 4096;
         files.0[0].1[lost..lost + 4096].fill(0);
         prop_assert!(files.read().is_err());
-        let left: usize = stretches(&files).iter().map(|stretch| stretch.log.entries.len()).sum();
+        let left = left(&files).kept.len();
         // The page, and the records that reach into it.
         prop_assert!(left + 4096 / (size + 50) + 4 > whole.entries.len(), "{} of {}", left, whole.entries.len());
     }

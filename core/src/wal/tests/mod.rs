@@ -10,6 +10,7 @@ use detcd_proto::{Message as _, etcdserverpb::Metadata, raftpb, walpb};
 use proptest::prelude::*;
 
 mod damaged;
+mod torn;
 
 const META: Metadata = Metadata { node_id: 7, cluster_id: 9 };
 const BIG: u64 = 64_000_000;
@@ -528,20 +529,6 @@ fn an_entry_after_a_checkpoint_with_an_older_term_conflicts() {
         files.write(&mut writer);
         assert_eq!(files.read().unwrap().entries.len(), kept);
     }
-}
-
-#[test]
-fn records_after_damage_are_a_separate_log() {
-    let (name, mut bytes) = twenty().0.remove(0);
-    let entry_six = bytes.windows(40).position(|data| data == [7; 40]).unwrap();
-    bytes[entry_six + 20] ^= 1;
-    let mut reader = Reader::new(SeededBugs::NONE);
-    let damage = reader.segment(name, &bytes, true).unwrap_err();
-    let (behind, rest) = reader.behind(&damage, &bytes, true).unwrap();
-    assert_eq!(rest, Ok(()));
-    let ends = |log: Replayed| (log.entries[0].index, log.last_index());
-    assert_eq!(ends(reader.finish().unwrap()), (1, 5));
-    assert_eq!(ends(behind.finish().unwrap()), (7, 20));
 }
 
 #[test]

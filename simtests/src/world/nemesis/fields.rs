@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(found(Field::EntryIndex), [(vec![1], false), (vec![2], true)]);
         assert_eq!(found(Field::EntryData), [(b"put".to_vec(), false), (b"put".to_vec(), true)]);
         assert_eq!(found(Field::Metadata), [(vec![8, 1, 16, 2], false)]);
-        assert!(found(Field::Padding).iter().all(|(bytes, _)| bytes.iter().all(|byte| *byte == 0)));
+        assert!(found(Field::Padding).iter().all(|(bytes, _)| bytes[1..].iter().all(|byte| *byte == 0)));
     }
 
     #[test]

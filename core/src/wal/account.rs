@@ -1,0 +1,342 @@
+//! Accounts for every entry of a damaged WAL: kept, superseded or lost.
+use super::{
+    Damage, LearnerLimit, SegmentName, Start,
+    damage::Why,
+    frame::{BLOCK, Header, SECTOR},
+    merge::{Merged, Superseded, merge},
+    origin::{Origin, classify},
+    runs::{Content, Position, Run, scan},
+    tear,
+};
+use crate::{SeededBug, SeededBugs};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::{Range, RangeInclusive};
+use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry};
+
+/// The facts from the files beside the WAL. The default stands for no checkpoint.
+#[derive(Clone, Debug, Default)]
+pub struct Base {
+    /// The last entry in the checkpoint, and the members and voters at that entry.
+    pub start: Start,
+    pub members: Vec<u64>,
+    pub voters: Vec<u64>,
+    /// The highest index in the name of a snapshot file, readable or not.
+    pub named_index: u64,
+}
+
+/// Each index after `start`, up to the last one that is known to have existed, is either in `kept` or in `lost`.
+#[derive(Clone, Debug)]
+pub struct Account {
+    pub owner: Option<Metadata>,
+    /// The last index in the checkpoint.
+    pub start: u64,
+    /// The highest index that is known to be committed.
+    pub commit: u64,
+    pub kept: Vec<Entry>,
+    pub lost: Vec<RangeInclusive<u64>>,
+    pub superseded: Vec<Superseded>,
+    pub strays: Vec<Stray>,
+    /// The places where one bit had flipped. The records there are as they were written.
+    pub mended: Vec<Damage>,
+    /// The places where the next record is unreadable, in the order of the files.
+    pub damages: Vec<Damage>,
+    pub end: End,
+    pub learner_limits: Vec<LearnerLimit>,
+}
+
+/// Whether entries may have followed the last known index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// No: the WAL ends cleanly or in a torn write.
+    Whole,
+    Damaged(Damage),
+    /// There is no segment.
+    NoLog,
+}
+
+/// Intact records that were not used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stray {
+    pub kind: StrayKind,
+    pub segment: SegmentName,
+    pub offset: u64,
+    /// The lowest and highest index of their entries.
+    pub indices: Option<RangeInclusive<u64>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayKind {
+    /// They add nothing to the checkpoint and the kept entries.
+    Stale,
+    Foreign,
+    /// They belong to a torn write, which was never acknowledged.
+    Torn,
+    /// They may be this member's, and so count as a loss.
+    Unverified,
+}
+
+impl Account {
+    /// Whether something that may have been acknowledged is not kept.
+    pub fn has_loss(&self) -> bool {
+        let is_unverified = |stray: &Stray| stray.kind == StrayKind::Unverified;
+        !self.lost.is_empty() || self.end != End::Whole || self.strays.iter().any(is_unverified)
+    }
+}
+
+/// `segments` are in ascending order. `apply_unverified`: take [`StrayKind::Unverified`] records for this member's.
+pub fn account(
+    segments: &[(SegmentName, Bytes)],
+    base: &Base,
+    apply_unverified: bool,
+    bugs: SeededBugs,
+) -> Account {
+    let (runs, damages) = scan(segments);
+    let (origins, owner) = classify(&runs, &base.members, bugs);
+    let mut runs: Vec<(&Run, Origin)> = runs.iter().zip(origins).collect();
+    runs.sort_by_key(|(run, _)| run.last().at);
+    let mut wal = Wal { segments, base, owner, runs, damages, bugs };
+    let account = wal.account();
+    if !apply_unverified {
+        return account;
+    }
+    for (run, origin) in wal.runs.iter_mut().filter(|(_, origin)| *origin == Origin::Unverified) {
+        if judge(run, &account.kept, base.start.index, account.commit) == StrayKind::Unverified {
+            *origin = Origin::Ours;
+        }
+    }
+    wal.account()
+}
+
+struct Wal<'a> {
+    segments: &'a [(SegmentName, Bytes)],
+    base: &'a Base,
+    owner: Option<Metadata>,
+    /// In the order of their ends.
+    runs: Vec<(&'a Run, Origin)>,
+    damages: Vec<Damage>,
+    bugs: SeededBugs,
+}
+
+impl<'a> Wal<'a> {
+    fn account(&self) -> Account {
+        let (newest, is_whole) = self.newest();
+        // Like the member, salvage drops what a power failure has left of its last write.
+        let is_torn = |run: &Run, origin| {
+            let is_after =
+                |newest: &Run| run.first().at > newest.last().at && !is_leftover(run, origin, newest);
+            is_whole && newest.is_some_and(is_after)
+        };
+        let (used, unused): (Vec<_>, Vec<_>) =
+            self.runs.iter().partition(|(run, origin)| *origin == Origin::Ours && !is_torn(run, *origin));
+        let used: Vec<&Run> = used.into_iter().map(|(run, _)| run).collect();
+        let Merged { kept, superseded, commit, last_index } =
+            merge(&used, newest, self.base, self.owner.map(|owner| owner.node_id), self.bugs);
+
+        let (mut strays, mut damages) = (Vec::new(), self.damages.clone());
+        for (run, origin) in unused {
+            let kind = match origin {
+                Origin::Copy => StrayKind::Stale,
+                Origin::Foreign => StrayKind::Foreign,
+                Origin::Ours | Origin::Unverified if is_torn(run, origin) => StrayKind::Torn,
+                Origin::Ours | Origin::Unverified => judge(run, &kept, self.base.start.index, commit),
+            };
+            if kind == StrayKind::Unverified {
+                damages.extend(run.damages.iter().cloned());
+            }
+            let indices = || run.entries().map(|entry| entry.index);
+            let Position { segment, offset } = run.first().at;
+            let indices = indices().min().zip(indices().max()).map(|(first, last)| first..=last);
+            strays.push(Stray { kind, segment: self.segments[segment].0, offset: offset as u64, indices });
+        }
+        damages.extend(used.iter().flat_map(|run| run.damages.iter().cloned()));
+        if let Some(end) =
+            newest.filter(|_| is_whole).map(|newest| self.damage(newest.last().end(), Why::Frame))
+        {
+            damages.retain(|damage| (damage.segment, damage.offset) != (end.segment, end.offset));
+        }
+        damages.sort_by_key(|damage| (damage.segment, damage.offset));
+
+        // A segment's name tells the last index before it, unless a later entry or a snapshot has replaced that one.
+        let last_entry =
+            newest.and_then(|run| run.records.iter().rfind(|it| matches!(it.content, Content::Entry(_))));
+        let later =
+            last_entry.map_or(newest.map_or(0, |run| run.first().at.segment), |record| record.at.segment + 1);
+        let named = self.segments[later..].iter().filter_map(|(name, _)| {
+            let index = name.first_index.checked_sub(1)?;
+            let is_replaced = superseded.iter().any(|superseded| superseded.indices.contains(&index))
+                && self.damages.iter().all(|damage| damage.segment != *name);
+            (!is_replaced).then_some(index)
+        });
+        let last_index = named.fold(last_index.max(self.base.named_index), u64::max);
+
+        let mut learner_limits: Vec<LearnerLimit> = Vec::new();
+        for record in used.iter().flat_map(|run| &run.records) {
+            if let Content::State(_, limit) = record.content {
+                learner_limits.extend(limit);
+            }
+        }
+        learner_limits.sort_by_key(|limit| limit.upto);
+        Account {
+            owner: self.owner,
+            start: self.base.start.index,
+            commit,
+            lost: holes(self.base.start.index, &kept, last_index),
+            end: self.end(newest, is_whole, &damages),
+            kept,
+            superseded,
+            strays,
+            mended: used.iter().flat_map(|run| run.mended.iter().cloned()).collect(),
+            damages,
+            learner_limits,
+        }
+    }
+
+    /// The run that the member wrote last, and whether the WAL ends there cleanly or in a torn write.
+    fn newest(&self) -> (Option<&'a Run>, bool) {
+        let mut newest: Option<&Run> = None;
+        for &(run, _) in self.runs.iter().filter(|(_, origin)| *origin == Origin::Ours) {
+            if newest.is_none_or(|newest| !is_older(run, newest)) {
+                if self.ends_wal(run) {
+                    return (Some(run), true);
+                }
+                newest = Some(run);
+            }
+        }
+        (newest, self.bugs.has(SeededBug::SalvageHidesDamagedEnd))
+    }
+
+    /// Whether nothing but a torn write and stale or foreign blocks follow the run.
+    fn ends_wal(&self, run: &Run) -> bool {
+        let (last, Position { segment, offset: at }) = (run.last(), run.last().end());
+        let [(name, bytes)] = &self.segments[segment..] else { return false };
+        let boundary = run.records.iter().rfind(|it| it.at.segment == segment && it.stamp.may_end_write());
+        let indices = run.entries().map(|entry| entry.index).chain(run.marks().map(|mark| mark.index));
+        let end = tear::End {
+            at,
+            write_start: boundary.map_or(0, |record| record.end().offset),
+            stamp: last.stamp,
+            crc: last.crc,
+            last_index: indices.max().map_or(u64::MAX, |index| index.max(name.first_index.saturating_sub(1))),
+        };
+        // A block directly after the run may have overwritten its continuation: ignore only blocks after the zeros or the
+        // torn frame that end the run.
+        let from = Header::read(bytes, at).map_or((at + 1).next_multiple_of(SECTOR), |torn| torn.next());
+        let later = self.runs.iter().filter(|(other, _)| other.last().at > last.at);
+        let (leftovers, others): (Vec<_>, Vec<_>) =
+            later.partition(|(other, origin)| is_leftover(other, *origin, run));
+        // The torn frame is misplaced if the member's later records lie in its body, or its run also ends elsewhere.
+        let is_in_body =
+            |(other, origin): &(&Run, Origin)| *origin == Origin::Ours && span(other, segment).start < from;
+        let ends_alike =
+            |(other, _): &(&Run, Origin)| other.last().at < last.at && other.last().crc == last.crc;
+        if !run.is_followed_by_zeros && (others.iter().any(is_in_body) || self.runs.iter().any(ends_alike)) {
+            return false;
+        }
+        let blocks = leftovers.iter().map(|(leftover, _)| {
+            let Range { start, end } = span(leftover, segment);
+            let others = || others.iter().map(|(other, _): &(&Run, Origin)| span(other, segment));
+            let before = others().map(|other| other.end).filter(|other| *other <= start);
+            let after = others().map(|other| other.start).filter(|other| *other >= end);
+            before.fold(from.max(start / BLOCK * BLOCK), usize::max)
+                ..after.fold(end.next_multiple_of(BLOCK), usize::min)
+        });
+        tear::is_interrupted(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
+    }
+
+    fn end(&self, newest: Option<&Run>, is_whole: bool, damages: &[Damage]) -> End {
+        let Some(newest) = newest else {
+            let first = Position { segment: 0, offset: 0 };
+            return if self.segments.is_empty() {
+                End::NoLog
+            } else {
+                End::Damaged(self.damage(first, Why::Frame))
+            };
+        };
+        let end = self.damage(newest.last().end(), Why::Frame);
+        let is_before = |damage: &&Damage| (damage.segment, damage.offset) < (end.segment, end.offset);
+        if !is_whole {
+            return End::Damaged(damages.iter().find(|damage| !is_before(damage)).cloned().unwrap_or(end));
+        }
+        let indices = newest.entries().map(|entry| entry.index).chain(newest.marks().map(|mark| mark.index));
+        let named = self.segments[newest.last().at.segment].0.first_index.saturating_sub(1);
+        // Hard states alone do not tell how many entries a hole before them held.
+        let is_counted = newest.entries().next().is_some() || newest.head.is_some();
+        // Entries below the name of their segment may be a misplaced block, in the place of the real end.
+        let is_in_place =
+            newest.head.is_some() || newest.entries().next_back().is_none_or(|last| last.index > named);
+        match damages.iter().rfind(is_before) {
+            Some(hole) if !is_counted || !is_in_place => End::Damaged(hole.clone()),
+            // The member wrote the checkpoint's entries or its mark, so the WAL was longer.
+            _ if indices.fold(named, u64::max) < self.base.start.index => {
+                End::Damaged(Damage { why: Why::SnapshotMissing, ..end })
+            }
+            _ => End::Whole,
+        }
+    }
+
+    fn damage(&self, Position { segment, offset }: Position, why: Why) -> Damage {
+        Damage { segment: self.segments[segment].0, offset: offset as u64, why }
+    }
+}
+
+/// The bytes of a run in its last segment.
+fn span(run: &Run, segment: usize) -> Range<usize> {
+    let first = run.first().at;
+    (if first.segment == segment { first.offset } else { 0 })..run.last().end().offset
+}
+
+/// Whether `run` is known not to continue `newest`.
+fn is_leftover(run: &Run, origin: Origin, newest: &Run) -> bool {
+    match origin {
+        Origin::Foreign => true,
+        Origin::Copy => !is_older(newest, run),
+        Origin::Ours | Origin::Unverified => is_older(run, newest),
+    }
+}
+
+/// Whether `run` was written before `other`, whatever their positions.
+fn is_older(run: &Run, other: &Run) -> bool {
+    let last_state = |run: &Run| run.states().next_back().map(|state| (state.term, state.commit));
+    let (state, other_state) = (last_state(run), last_state(other));
+    if state.is_some() && other_state.is_some() && state != other_state {
+        return state < other_state;
+    }
+    let Some(entry) = run.entries().next_back() else { return false };
+    // No entry is written at a committed index.
+    other_state.is_some_and(|(_, commit)| entry.index <= commit && state.is_none())
+        || other.entries().next_back().is_some_and(|later| {
+            (entry.term == later.term && entry.index < later.index)
+                || state.is_some_and(|(term, _)| term.max(entry.term) < later.term)
+        })
+}
+
+/// Compares a run that is not proven to be this member's with the entries that are.
+fn judge(run: &Run, kept: &[Entry], start: u64, commit: u64) -> StrayKind {
+    let held =
+        |entry: &Entry| kept.binary_search_by_key(&entry.index, |kept| kept.index).ok().map(|at| &kept[at]);
+    let last_index = kept.last().map_or(0, |entry| entry.index).max(commit);
+    // A leader creates one entry at each index.
+    if run.entries().any(|entry| held(entry).is_some_and(|held| held.term == entry.term && held != entry)) {
+        StrayKind::Foreign
+    } else if run.states().all(|state| state.commit <= last_index)
+        && run.entries().all(|entry| {
+            entry.index <= start
+                || held(entry).is_some_and(|held| held.term >= entry.term || held.index <= commit)
+        })
+    {
+        StrayKind::Stale
+    } else {
+        StrayKind::Unverified
+    }
+}
+
+/// The indices after `start` and up to `last` that `kept` lacks.
+fn holes(start: u64, kept: &[Entry], last: u64) -> Vec<RangeInclusive<u64>> {
+    let (mut holes, mut next) = (Vec::new(), start + 1);
+    for index in kept.iter().map(|entry| entry.index).chain([last.saturating_add(1)]) {
+        holes.extend((next < index).then(|| next..=index - 1));
+        next = index.saturating_add(1);
+    }
+    holes
+}

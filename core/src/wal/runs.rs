@@ -1,0 +1,296 @@
+//! Finds the intact records in damaged segments, at any position and of any member.
+use super::{
+    Damage, LearnerLimit, SegmentName,
+    damage::Why,
+    frame::{self, Frame, Header, Kind, SECTOR, Stamp, WORD},
+    limits,
+    mend::{self, Mended},
+    tear,
+};
+use alloc::{collections::BTreeMap, vec::Vec};
+use bytes::Bytes;
+use detcd_proto::{
+    Message,
+    etcdserverpb::Metadata,
+    raftpb::{Entry, HardState},
+    walpb,
+};
+
+/// An offset in a segment, which is given by its place in the list of segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    pub segment: usize,
+    pub offset: usize,
+}
+
+#[derive(Debug)]
+pub enum Content {
+    Crc,
+    Metadata(Metadata),
+    Entry(Entry),
+    State(HardState, Option<LearnerLimit>),
+    Mark(walpb::Snapshot),
+}
+
+#[derive(Debug)]
+pub struct Record {
+    pub at: Position,
+    /// The length of the frame.
+    pub len: usize,
+    pub crc: u32,
+    pub stamp: Stamp,
+    pub content: Content,
+}
+
+impl Record {
+    pub fn end(&self) -> Position {
+        Position { offset: self.at.offset + self.len, ..self.at }
+    }
+}
+
+/// Records that one writer wrote in this order, with none between them: each continues the checksum of the previous one.
+#[derive(Debug, Default)]
+pub struct Run {
+    /// Never empty.
+    pub records: Vec<Record>,
+    /// The metadata of a segment header that is in its place.
+    pub head: Option<Metadata>,
+    /// The run before this one, if only one record with a damaged body lies between them.
+    pub continues: Option<usize>,
+    /// The next length word is zero, or the file ends.
+    pub is_followed_by_zeros: bool,
+    /// The places where one bit had flipped. The records there are as they were written.
+    pub mended: Vec<Damage>,
+    /// The places in and after the run where the next record should be.
+    pub damages: Vec<Damage>,
+}
+
+impl Run {
+    pub fn first(&self) -> &Record {
+        self.records.first().expect("a run has a record")
+    }
+
+    pub fn last(&self) -> &Record {
+        self.records.last().expect("a run has a record")
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.records.iter().map(|record| record.len).sum()
+    }
+
+    pub fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.records.iter().filter_map(|record| {
+            let Content::Entry(entry) = &record.content else { return None };
+            Some(entry)
+        })
+    }
+
+    pub fn states(&self) -> impl DoubleEndedIterator<Item = &HardState> {
+        self.records.iter().filter_map(|record| {
+            let Content::State(state, _) = &record.content else { return None };
+            Some(state)
+        })
+    }
+
+    pub fn marks(&self) -> impl Iterator<Item = &walpb::Snapshot> {
+        self.records.iter().filter_map(|record| {
+            let Content::Mark(mark) = &record.content else { return None };
+            Some(mark)
+        })
+    }
+}
+
+/// The runs of all segments, and the damage at the starts of segments.
+pub fn scan(segments: &[(SegmentName, Bytes)]) -> (Vec<Run>, Vec<Damage>) {
+    let (mut runs, mut damages) = (Vec::new(), Vec::new());
+    for (segment, (name, bytes)) in segments.iter().enumerate() {
+        let expected_seq = segment.checked_sub(1).map(|previous| segments[previous].0.seq + 1);
+        let mut scan = Scan { segment, name: *name, bytes, runs: &mut runs, unverified: BTreeMap::new() };
+        let (mut at, why) = scan.head(expected_seq == Some(name.seq));
+        let missing = expected_seq.filter(|seq| *seq != name.seq);
+        let why = missing.map(|expected_seq| Why::SegmentMissing { expected_seq }).or(why);
+        damages.extend(why.map(|why| scan.damage(0, why)));
+        while let Some(end) = scan.next_run(at) {
+            at = end;
+        }
+    }
+    (runs, damages)
+}
+
+struct Scan<'a> {
+    segment: usize,
+    name: SegmentName,
+    bytes: &'a Bytes,
+    runs: &'a mut Vec<Run>,
+    /// Frames outside runs, by the offset of the next frame. Their checksums can vouch for that one.
+    unverified: BTreeMap<usize, Unverified>,
+}
+
+struct Unverified {
+    header: Header,
+    /// It does not continue the checksum of the frame before it.
+    has_failed: bool,
+    /// The run that ends in the sector with this frame's checksum.
+    after: Option<usize>,
+}
+
+impl Scan<'_> {
+    /// Reads the run at the start of the segment. Returns its end, and what is wrong with its start.
+    fn head(&mut self, has_previous: bool) -> (usize, Option<Why>) {
+        let previous = self.runs.last().map(|run| run.last().crc).filter(|_| has_previous);
+        let expected = if self.name.seq == 0 { Some(0) } else { previous };
+        let mended = expected.and_then(|crc| mend::mended(self.bytes, 0, crc, Some(Kind::Crc)));
+        let (crc, next) = match (&mended, Header::read(self.bytes, 0)) {
+            (Some(mended), _) => (mended.record.crc, mended.next),
+            (None, Some(header)) if header.kind == Kind::Crc => (header.crc, header.next()),
+            (None, _) => return (0, Some(Why::Frame)),
+        };
+        let (run, is_new) = self.run_after(crc);
+        let record = self.record(0, next, crc, Content::Crc);
+        self.runs[run].records.push(record);
+        if mended.is_some() {
+            let damage = self.damage(0, Why::Crc);
+            self.runs[run].mended.push(damage);
+        }
+        let count = self.runs[run].records.len();
+        let end = self.extend(run, next, crc);
+        let run = &mut self.runs[run];
+        // Only the first segment starts the checksum at zero.
+        let is_in_place = (crc == 0) == (self.name.seq == 0);
+        if let Some(Record { content: Content::Metadata(metadata), .. }) = run.records.get(count)
+            && is_in_place
+        {
+            run.head = Some(*metadata);
+        }
+        (end, (!is_in_place || is_new && has_previous).then_some(Why::Crc))
+    }
+
+    /// Reads the next run at or after `from`, where the previous run has ended. Returns its end.
+    fn next_run(&mut self, from: usize) -> Option<usize> {
+        let position = Position { segment: self.segment, offset: from };
+        let ended = self.runs.iter().rposition(|run| run.last().end() == position);
+        let mut at = from;
+        while at < self.bytes.len() {
+            if at.is_multiple_of(SECTOR) && tear::is_zero(self.bytes, at..at + SECTOR) {
+                at += SECTOR;
+                continue;
+            }
+            if let Some(header) = Header::read(self.bytes, at) {
+                let previous = self.unverified.remove(&at);
+                let has_failed = previous.is_some() || at == from && ended.is_some();
+                if let Some(previous) = previous
+                    && let Ok(record) = self.read(at, previous.header.crc, previous.header.kind == Kind::Crc)
+                {
+                    return Some(self.begin(&previous, record));
+                }
+                let after = ended.filter(|_| at == from && (at - 1) / SECTOR == (at + WORD) / SECTOR);
+                self.unverified.insert(header.next(), Unverified { header, has_failed, after });
+            }
+            at += WORD;
+        }
+        None
+    }
+
+    /// Begins a run with `record`, for which the checksum of `previous` vouches. Returns the end of the run.
+    fn begin(&mut self, previous: &Unverified, record: Record) -> usize {
+        let Unverified { header, has_failed, after } = previous;
+        let (run, is_new) = self.run_after(header.crc);
+        if is_new {
+            // No checksum covers the data of `previous`, but the two checksums show that their sectors belong together.
+            let proven = [header.at, record.at.offset].map(|at| (at + WORD) / SECTOR);
+            let mut sectors = header.data.start / SECTOR..header.data.end.div_ceil(SECTOR);
+            let is_whole = !has_failed && sectors.all(|sector| proven.contains(&sector));
+            let content = decode(header.kind as i64, self.bytes.slice(header.data.clone()), false);
+            let first =
+                content.filter(|_| is_whole).map(|it| self.record(header.at, header.next(), header.crc, it));
+            self.runs[run].records.extend(first);
+            self.runs[run].continues = *after;
+        }
+        let (end, crc) = (record.end().offset, record.crc);
+        self.runs[run].records.push(record);
+        self.extend(run, end, crc)
+    }
+
+    /// The run that ends with this checksum, or a new one.
+    fn run_after(&mut self, crc: u32) -> (usize, bool) {
+        let ending = self.runs.iter().enumerate().filter(|(_, run)| crc != 0 && run.last().crc == crc);
+        if let Some((run, _)) = ending.max_by_key(|(_, run)| run.records.len()) {
+            return (run, false);
+        }
+        self.runs.push(Run::default());
+        (self.runs.len() - 1, true)
+    }
+
+    /// Appends the records from `at` on that continue `crc`. Returns the offset after them.
+    fn extend(&mut self, run: usize, mut at: usize, mut crc: u32) -> usize {
+        loop {
+            let is_after_crc = matches!(self.runs[run].last().content, Content::Crc);
+            self.runs[run].is_followed_by_zeros = tear::is_zero(self.bytes, at..at + WORD);
+            let record = match self.read(at, crc, is_after_crc) {
+                Ok(record) => record,
+                Err(_) if tear::is_zero(self.bytes, at..self.bytes.len()) => return at,
+                Err(why) => {
+                    let damage = self.damage(at, why);
+                    let Some(record) = self.mended(at, crc, is_after_crc) else {
+                        self.runs[run].damages.push(damage);
+                        return at;
+                    };
+                    self.runs[run].mended.push(damage);
+                    record
+                }
+            };
+            (at, crc) = (record.end().offset, record.crc);
+            self.runs[run].records.push(record);
+        }
+    }
+
+    fn read(&self, at: usize, before: u32, is_after_crc: bool) -> Result<Record, Why> {
+        let Frame::Record { record, next, .. } = frame::decode_shared(self.bytes, at) else {
+            return Err(Why::Frame);
+        };
+        let data = record.data.unwrap_or_default();
+        if data.is_empty() || frame::chain(before, &data) != record.crc {
+            return Err(Why::Crc);
+        }
+        let content = decode(record.r#type, data, is_after_crc).ok_or(Why::UnknownRecord(record.r#type))?;
+        Ok(self.record(at, next, record.crc, content))
+    }
+
+    fn mended(&self, at: usize, before: u32, is_after_crc: bool) -> Option<Record> {
+        let Mended { record, next, .. } =
+            mend::mended(self.bytes, at, before, is_after_crc.then_some(Kind::Metadata))?;
+        // Other damage can look like one flipped bit by chance. If it goes on in the next frame, it is other damage.
+        let is_next_sound = tear::is_zero(self.bytes, next..next + WORD)
+            || Header::read(self.bytes, next).is_some()
+            || mend::mended(self.bytes, next, record.crc, None).is_some();
+        let content = decode(record.r#type, record.data?, is_after_crc).filter(|_| is_next_sound)?;
+        Some(self.record(at, next, record.crc, content))
+    }
+
+    fn record(&self, at: usize, next: usize, crc: u32, content: Content) -> Record {
+        let stamp = frame::word_at(self.bytes, at).and_then(frame::read_word).unwrap_or_default().1;
+        Record { at: Position { segment: self.segment, offset: at }, len: next - at, crc, stamp, content }
+    }
+
+    fn damage(&self, at: usize, why: Why) -> Damage {
+        Damage { segment: self.name, offset: at as u64, why }
+    }
+}
+
+/// None if a record of this type cannot have these data. Metadata follow a crc record, and nothing else does.
+fn decode(kind: i64, data: Bytes, is_after_crc: bool) -> Option<Content> {
+    match Kind::of(kind).filter(|kind| (*kind == Kind::Metadata) == is_after_crc)? {
+        Kind::Crc => data.is_empty().then_some(Content::Crc),
+        Kind::Metadata => Metadata::decode(data).ok().map(Content::Metadata),
+        Kind::Entry => {
+            let entry = frame::usual_entry(&data).or_else(|| Entry::decode(data).ok());
+            entry.filter(mend::is_entry).map(Content::Entry)
+        }
+        Kind::State => {
+            let state = HardState::decode(&data[..]).ok()?;
+            let is_state = mend::is_state(&state) && !mend::has_payload(&data);
+            is_state.then(|| Content::State(state, limits::decode(&data)))
+        }
+        Kind::Snapshot => walpb::Snapshot::decode(data).ok().map(Content::Mark),
+    }
+}
