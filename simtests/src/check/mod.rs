@@ -9,6 +9,7 @@ pub mod probes;
 pub(crate) mod quoted;
 pub mod recovery;
 pub mod reference;
+pub mod salvage;
 pub mod spec;
 pub mod stalls;
 pub(crate) mod startup;

@@ -6,6 +6,7 @@ use crate::{
     check::checkers::{self, watches},
     check::leaks::Leaks,
     check::pace::{self, Pace},
+    check::salvage,
     check::verdict::Verdict,
     plan::{auto_compaction::AutoCompaction, faults::FinalFault, keys},
     world::{client::events::Finding, membership, nemesis, workload::Workload},
@@ -22,7 +23,7 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 18] = [
+const CHECKS: [Check; 19] = [
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
     |run| Box::pin(members_can_change(run)),
@@ -40,6 +41,7 @@ const CHECKS: [Check; 18] = [
     |run| Box::pin(compactions_end(run)),
     |run| Box::pin(archive_restores(run)),
     |run| Box::pin(learners_serve(run)),
+    |run| Box::pin(ready(named("salvage", salvage::check(&run.cluster, &run.written_logs, run.plan.seed)))),
     // Last, because it ends the watchers and steps the clocks.
     |run| Box::pin(nothing_leaks(run)),
 ];

@@ -86,6 +86,11 @@ impl WrittenLogs {
         }
     }
 
+    /// The newest entry that a member wrote at an index.
+    pub fn entry(&self, member: Slot, index: u64) -> Option<raftpb::Entry> {
+        self.logs.lock().get(&member)?.get(&index).cloned()
+    }
+
     /// The entries that were committed before the run.
     pub fn past(&self) -> impl Iterator<Item = &raftpb::Entry> {
         self.past.values()

@@ -63,6 +63,7 @@ const RULES: &[Rule] = &[
     rule("same-state", &[Start], "members that applied the same entries show the same data"),
     rule("equal-state", &[Start], "members that applied the same entries show the same data"),
     rule("state-of-log", &[Start], "a member's data follow from its log"),
+    rule("salvage", &[], "salvage keeps only entries of the member's log, and reports every other index"),
     rule("reference-model", &[], "members and the reference model get the same state from the same log"),
     rule("acknowledged", &[Start], "an acknowledged write stays"),
     rule("membership", &[Members], "the list of members and the answer to a change follow from the log"),

@@ -236,7 +236,7 @@ pub fn has_entry<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>, index: u6
 }
 
 /// The segments that a member would read, in order.
-fn segments<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<(SegmentName, &'a [u8])> {
+pub fn segments<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<(SegmentName, &'a [u8])> {
     let mut segments: Vec<(SegmentName, &[u8])> = files
         .filter_map(|(name, bytes)| Some((SegmentName::parse(name.rsplit('/').next()?)?, bytes)))
         .collect();

@@ -1,0 +1,131 @@
+//! Runs `etcdutl salvage` at the end of a run: on every WAL that a fault has damaged, and in some runs on damaged copies of
+//! an intact WAL.
+mod damage;
+mod history;
+mod oracle;
+#[cfg(test)]
+mod tests;
+
+use self::{history::Segments, oracle::Written};
+use super::checkers::WrittenLogs;
+use crate::world::{
+    cluster::Cluster,
+    wal::{self, CHECKPOINTS, FOLDER, is_log},
+};
+use bytes::Bytes;
+use detcd_core::{
+    Rng, SeededBugs,
+    checkpoint::{Loaded, Loader, SalvageOptions, salvage, snap},
+    wal::{Account, Replayed, Start},
+};
+use detcd_runtime_sim::{Slot, disk::DiskContents, transcript::StableHasher};
+
+/// One run in this many damages copies of a WAL.
+const RUNS_PER_TRIAL: u64 = 3;
+/// The copies of one run together are about this large, in bytes, and at most `COPIES_MAX`.
+const COPIED_BYTES: usize = 256 << 10;
+const COPIES_MAX: usize = 4;
+
+/// The first wrong result. Draws nothing from the world's generators, so it changes no run.
+pub fn check(cluster: &Cluster, logs: &WrittenLogs, seed: u64) -> Option<String> {
+    let bugs = cluster.settings().bugs;
+    let rng = &mut Rng::from_seed(seed ^ StableHasher::of(b"salvage"));
+    let chosen = rng.below(RUNS_PER_TRIAL * cluster.len() as u64) as Slot;
+    (0..cluster.len()).find_map(|member| {
+        let result = cluster.handle().enter(|world| {
+            let disk = world.disk(member);
+            let (what, judged) = if disk.broke_a_promise() || disk.flipped().is_some() {
+                return Ok(());
+            } else if disk.damaged().any(is_log) {
+                ("judged: salvage of a damaged disk", check_disk(disk, member, logs, bugs)?)
+            } else if member == chosen {
+                ("judged: salvage of a damaged copy", check_copies(disk, rng, bugs)?)
+            } else {
+                return Ok(());
+            };
+            world.count_many(what, judged);
+            Ok(())
+        });
+        result.err().map(|why: String| format!("the WAL of m{}: {why}", member + 1))
+    })
+}
+
+/// Each committed entry that salvage keeps is the one that the member wrote, and every other index is reported.
+fn check_disk(
+    disk: &DiskContents,
+    member: Slot,
+    logs: &WrittenLogs,
+    bugs: SeededBugs,
+) -> Result<u64, String> {
+    let images = disk.list(CHECKPOINTS).into_iter().filter_map(|name| snap::parse_image_name(&name));
+    let loaded = images.max().and_then(|index| load(disk, index));
+    let Some(account) = run(loaded, &segments(disk), bugs)? else { return Ok(0) };
+    let last = oracle::check_ranges(&account)?;
+    if last < account.commit {
+        return Err(format!("salvage does not account for the committed index {}", account.commit));
+    }
+    for entry in account.kept.iter().filter(|entry| entry.index <= account.commit) {
+        if logs.entry(member, entry.index).is_some_and(|written| written != *entry) {
+            return Err(format!(
+                "salvage keeps an entry at the committed index {} that was replaced",
+                entry.index
+            ));
+        }
+    }
+    Ok(1)
+}
+
+/// Returns the number of copies.
+fn check_copies(disk: &DiskContents, rng: &mut Rng, bugs: SeededBugs) -> Result<u64, String> {
+    let Some(Some(Replayed { tail, .. })) = wal::read(disk.durable(FOLDER)) else { return Ok(0) };
+    let mut segments = segments(disk);
+    segments.last_mut().expect("the WAL was read").1.truncate(tail.good_bytes as usize);
+    let copies =
+        (COPIED_BYTES / segments.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()).clamp(1, COPIES_MAX);
+    let Some(written) = Written::read(segments) else { return Ok(0) };
+    // The oldest checkpoint leaves the most to the WAL.
+    let oldest = written.marks().filter_map(|mark| Some((mark, load(disk, mark.index)?))).next();
+    let start =
+        oldest.as_ref().map_or(Start::default(), |(mark, _)| Start { index: mark.index, term: mark.term });
+    let loaded = oldest.map(|(_, loaded)| loaded);
+    for _ in 0..copies {
+        let loaded = loaded.clone().filter(|_| rng.below(3) > 0);
+        let start = if loaded.is_some() { start } else { Start::default() };
+        let has_members = loaded.as_ref().is_some_and(|loaded| !loaded.view.members.is_empty());
+        let (damaged, story) = damage::damage(rng, &written, has_members);
+        let judged = run(loaded, &damaged, bugs).and_then(|account| match account {
+            // Once in 2^32 / bits, other damage has the checksum of one flipped bit.
+            Some(account) if account.mended.is_empty() || story.contains("FlippedBit") => {
+                written.judge(&damaged, start, &account)
+            }
+            Some(_) | None => Ok(()),
+        });
+        judged.map_err(|why| format!("{why} (damage to a copy: {story})"))?;
+    }
+    Ok(copies as u64)
+}
+
+fn run(loaded: Option<Loaded>, segments: &Segments, bugs: SeededBugs) -> Result<Option<Account>, String> {
+    let segments: Vec<_> = segments.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))).collect();
+    let saved = salvage(loaded, &segments, SalvageOptions { bugs, ..SalvageOptions::default() });
+    saved.map(|saved| saved.map(|saved| saved.account)).map_err(|why| format!("salvage fails: {why}"))
+}
+
+fn segments(disk: &DiskContents) -> Segments {
+    wal::segments(disk.durable(FOLDER)).into_iter().map(|(name, bytes)| (name, bytes.to_vec())).collect()
+}
+
+/// The checkpoint at this index, unless it is missing or damaged.
+fn load(disk: &DiskContents, index: u64) -> Option<Loaded> {
+    let path = format!("{CHECKPOINTS}/{}", snap::image_name(index));
+    let (_, image) = disk.durable(CHECKPOINTS).find(|(name, _)| *name == path)?;
+    if disk.damaged().any(|name| name == path) {
+        return None;
+    }
+    let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE);
+    while let Some((offset, len)) = loader.wants() {
+        let rest = image.get(offset as usize..).unwrap_or_default();
+        loader.give(&rest[..len.min(rest.len())]).ok()?;
+    }
+    loader.finish().ok()
+}
