@@ -6,6 +6,7 @@ mod archive;
 mod bench;
 mod cargo;
 mod clients;
+mod kills;
 mod package;
 mod pgo;
 mod purity;
@@ -82,6 +83,9 @@ enum Task {
     /// Test the archive on a real S3 server that fails, and measure what it costs
     #[command(after_help = archive::HELP)]
     Archive(archive::Options),
+    /// Kill another server under load, and start this one on what is left
+    #[command(after_help = kills::HELP)]
+    Kills(kills::Options),
     /// Compare the speed and memory of this etcd with those of another one
     #[command(after_help = bench::HELP)]
     Bench(bench::Options),
@@ -123,6 +127,7 @@ fn main() -> ExitCode {
         Task::Clients(options) => clients::run(&root, &options),
         Task::Applications(options) => clients::applications::run(&root, &options),
         Task::Archive(options) => archive::run(&root, &options),
+        Task::Kills(options) => kills::run(&root, &options),
         Task::Bench(options) => bench::run(&root, &options),
         Task::Pgo(options) => pgo::run(&root, &options),
         Task::Package(options) => package::run(&root, &options),

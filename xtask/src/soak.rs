@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, archive, clients, package, simulator};
+use crate::{Failure, archive, clients, kills, package, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -28,6 +28,7 @@ const STEPS: &[(&str, Run)] = &[
     ("seeded bugs", |root| simulator::seeded_bugs(root, &simulator::SOAK)),
     ("same transcript without optimisation", simulator::same_transcript_unoptimised),
     ("certificates", certificates),
+    ("salvage", salvage),
     ("clients", |root| clients::run(root, &clients::Options::default())),
     ("applications", clients::applications::soak),
     ("archive", archive::soak),
@@ -51,8 +52,13 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("compare-etcdctl.sh", &["OURS/etcdctl", "REAL/etcdctl", "REAL/etcd"]),
 ];
 
+const KILLS: &str = "kills of etcd";
+
 /// Number of chains for [`certificates`].
 const CHAINS: u64 = 300_000;
+
+/// Number of damages for [`salvage`].
+const WAL_DAMAGES: u64 = 10_000;
 
 /// The public libraries, with the features that add to their interfaces.
 const LIBRARIES: [&[&str]; 2] = [&["detcd-jepsen-like", "--features", "messages"], &["detcd-sim-client"]];
@@ -65,10 +71,12 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let scripts = SCRIPTS.iter().map(|&(name, args)| {
         (name, Box::new(move |root: &Path| test_programs(root, options, name, args)) as Step)
     });
+    let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
     let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
-    let chosen: Vec<_> = steps.chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
+    let chosen: Vec<_> = steps.chain([kills]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
     if chosen.is_empty() {
-        let names = STEPS.iter().map(|step| step.0).chain(SCRIPTS.iter().map(|script| script.0));
+        let names =
+            STEPS.iter().map(|step| step.0).chain([KILLS]).chain(SCRIPTS.iter().map(|script| script.0));
         return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
     }
     run_all("soak", root, &chosen)
@@ -80,6 +88,22 @@ fn certificates(root: &Path) -> Result<(), Failure> {
     let mut tests = cargo::shared_build(root, "test");
     tests.env("CHAINS", format!("{first}..{}", first + CHAINS));
     cargo::run(tests, &["--test", "chains", "--", "--nocapture"])
+}
+
+/// Compares the account of `salvage` with an oracle, for damages of generated WALs.
+fn salvage(root: &Path) -> Result<(), Failure> {
+    let mut tests = cargo::shared_build(root, "test");
+    tests.env("WAL_DAMAGES", WAL_DAMAGES.to_string());
+    cargo::run(tests, &["--lib", "--", "--nocapture", "check::salvage::"])
+}
+
+fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
+    let Some(writer) = options.against.clone() else {
+        println!("skipped: needs --against");
+        return Ok(());
+    };
+    let ours = options.binaries.as_ref().map(|folder| folder.join("etcd"));
+    kills::run(root, &kills::Options { writer, ours, kills: kills::KILLS })
 }
 
 /// Checks that programs written for the last release of the public libraries still compile.

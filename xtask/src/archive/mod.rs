@@ -16,6 +16,7 @@ use clap::{Args, ValueEnum};
 use crate::Failure;
 use crate::bench::{Folder, Stop, cluster::Cluster};
 use crate::cargo::{release, target_dir};
+pub use kills::random;
 use s3::S3;
 
 pub const HELP: &str = "\
