@@ -116,9 +116,10 @@ impl SalvageArgs {
             }
         }
         if files::has_backend(folder) {
-            let (path, sums) = (folder.join(snap::BACKEND), folder.join(format!("{}.sums", snap::BACKEND)));
+            let (path, sums) = (folder.join(snap::BACKEND), folder.join(snap::BACKEND_SUMS));
             // If its index is unreadable, it is tried last.
-            let (index, is_changed) = files::locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
+            let (index, is_changed) =
+                files::FILES.locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
             // etcd leaves the checksums as they are when it writes to the file.
             let sums = (sums.exists() && !is_changed).then_some(sums);
             images.push((index, path, sums));

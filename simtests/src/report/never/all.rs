@@ -90,6 +90,8 @@ pub const OF_ALL: &[&str] = &[
     "judged: refused membership changes",
     "judged: restores by a model",
     "judged: revisions of two members",
+    "judged: salvage of a damaged copy",
+    "judged: salvage of a damaged disk",
     "judged: searches for a matching entry",
     "judged: searches for a matching entry far back",
     "judged: states by a model",
