@@ -210,6 +210,18 @@ impl<'a> Wal<'a> {
     fn ends_wal(&self, run: &Run) -> bool {
         let (last, Position { segment, offset: at }) = (run.last(), run.last().end());
         let [(name, bytes)] = &self.segments[segment..] else { return false };
+        // A run that may be older than a run before it may be a misplaced block, in the place of the real end.
+        let term = |run: &Run| {
+            let (entry, state) = (run.entries().next_back(), run.states().next_back());
+            entry.map(|entry| entry.term).max(state.map(|state| state.term))
+        };
+        let mut earlier = self
+            .runs
+            .iter()
+            .filter(|(other, origin)| other.last().at < last.at && *origin != Origin::Foreign);
+        if earlier.any(|(other, _)| is_older(run, other) || term(run) < term(other)) {
+            return false;
+        }
         let boundary = run.records.iter().rfind(|it| it.at.segment == segment && it.stamp.may_end_write());
         let indices = run.entries().map(|entry| entry.index).chain(run.marks().map(|mark| mark.index));
         let end = tear::End {

@@ -334,7 +334,7 @@ impl<'a> Case<'a> {
             self.account.superseded.iter().flat_map(|it| it.indices.clone().map(|index| (index, it.term)));
         let told: BTreeSet<(u64, u64)> = told.collect();
         let installed =
-            self.written.marks().filter(|mark| log.get(&mark.index).is_none()).map(|mark| mark.index);
+            self.written.marks().filter(|mark| !log.contains_key(&mark.index)).map(|mark| mark.index);
         let installed = installed.max().unwrap_or(0);
         if let Some((index, term)) = told.difference(&replaced).find(|(index, _)| *index > installed) {
             return Err(format!(
