@@ -99,7 +99,10 @@ impl Files<'_> {
             self.sync_dir(parent).ok();
             return Ok(());
         }
-        self.make_folder(parent)?;
+        // If the parent is a file, the error below says so.
+        if !self.exists(parent) || self.is_dir(parent) {
+            self.make_folder(parent)?;
+        }
         match self.mkdir(folder) {
             Err(error) if !self.is_dir(folder) => return Err(describe("mkdir", folder, &error)),
             _ => {}

@@ -28,6 +28,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("archive-m10", "379641351f43408b"),
     ("learners-m10", "b1316dcc826c51bb"),
     ("heavy-m10", "79a8fae0f091f40d"),
+    ("all-m11", "81f9d311d0db201a"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.
