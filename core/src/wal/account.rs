@@ -182,7 +182,7 @@ impl<'a> Wal<'a> {
             start: self.base.start.index,
             commit,
             lost: holes(self.base.start.index, &kept, last_index),
-            end: self.end(newest, is_whole, &damages),
+            end: self.end(newest, is_whole, &damages, &strays),
             kept,
             superseded,
             strays,
@@ -256,7 +256,7 @@ impl<'a> Wal<'a> {
         tear::is_interrupted(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
     }
 
-    fn end(&self, newest: Option<&Run>, is_whole: bool, damages: &[Damage]) -> End {
+    fn end(&self, newest: Option<&Run>, is_whole: bool, damages: &[Damage], strays: &[Stray]) -> End {
         let Some(newest) = newest else {
             let first = Position { segment: 0, offset: 0 };
             return if self.segments.is_empty() {
@@ -272,13 +272,24 @@ impl<'a> Wal<'a> {
         }
         let indices = newest.entries().map(|entry| entry.index).chain(newest.marks().map(|mark| mark.index));
         let named = self.segments[newest.last().at.segment].0.first_index.saturating_sub(1);
+        // One block after a hole may be a misplaced block, in the place of the real end.
+        let is_one_block = newest.head.is_none() && newest.bytes() <= BLOCK;
         // Hard states alone do not tell how many entries a hole before them held.
         let is_counted = newest.entries().next().is_some() || newest.head.is_some();
         // Entries below the name of their segment may be a misplaced block, in the place of the real end.
         let is_in_place =
             newest.head.is_some() || newest.entries().next_back().is_none_or(|last| last.index > named);
+        // Records of this member within or after the newest run are a torn write or an old block only if nothing else is
+        // wrong. Beside other damage, they may be what a misplaced block has left of the real end.
+        let first = self.damage(newest.first().at, Why::Frame);
+        let is_near = |stray: &Stray| {
+            stray.kind != StrayKind::Foreign && (stray.segment, stray.offset) > (first.segment, first.offset)
+        };
+        if let Some(damage) = damages.last().filter(|_| strays.iter().any(is_near)) {
+            return End::Damaged(damage.clone());
+        }
         match damages.iter().rfind(is_before) {
-            Some(hole) if !is_counted || !is_in_place => End::Damaged(hole.clone()),
+            Some(hole) if is_one_block || !is_counted || !is_in_place => End::Damaged(hole.clone()),
             // The member wrote the checkpoint's entries or its mark, so the WAL was longer.
             _ if indices.fold(named, u64::max) < self.base.start.index => {
                 End::Damaged(Damage { why: Why::SnapshotMissing, ..end })

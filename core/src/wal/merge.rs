@@ -87,6 +87,9 @@ pub fn merge(
 
     let commit = marks().map(|mark| mark.0).chain(commits.values().copied()).fold(index, u64::max);
     let mut merged = Merged { kept: Vec::new(), superseded: Vec::new(), commit, last_index: commit };
+    // Writing an entry removes all later ones, also those of a higher term (Raft paper, figure 8).
+    let written_last = candidates.iter().rfind(|(_, found)| found.is_newest).map(|(key, _)| key.0);
+    let log_end = written_last.filter(|_| newest.is_some_and(|run| run.head.is_some())).unwrap_or(u64::MAX);
     let mut superseded = Vec::new();
     for (&(index, term), found) in &candidates {
         if found.is_replaced || log.superseded.contains(&(index, term)) {
@@ -95,7 +98,7 @@ pub fn merge(
         }
         merged.last_index = merged.last_index.max(index);
         // The first entries of a restored cluster only name the members; the state was in the checkpoint.
-        if log.terms.get(&index) == Some(&term) && index > restored {
+        if log.terms.get(&index) == Some(&term) && index > restored && index <= log_end.max(commit) {
             merged.kept.push(found.entry.clone());
         }
     }
@@ -161,6 +164,7 @@ struct Replay<'a> {
     is_doubtful: bool,
     closed: Vec<Candidate<'a>>,
     term: u64,
+    commit: u64,
     /// The cluster was restored from a snapshot, which holds the state at this index.
     restored: u64,
 }
@@ -196,6 +200,8 @@ impl<'a> Replay<'a> {
             // A member that had lost its state got the entry again.
             Some(place) if self.tail.get(place).is_some_and(|held| held.entry == entry) => return,
             Some(place) => self.replace_from(place),
+            // An overwrite that begins before this run. A member that had lost its state begins at a committed index.
+            None if self.place(entry.index).is_none() && entry.index > self.commit.max(1) => self.replace_from(0),
             None => self.closed.append(&mut self.tail),
         }
         self.tail.push(Candidate {
@@ -209,7 +215,7 @@ impl<'a> Replay<'a> {
     }
 
     fn state(&mut self, state: &HardState) {
-        self.term = self.term.max(state.term);
+        (self.term, self.commit) = (self.term.max(state.term), self.commit.max(state.commit));
         let Some(place) = self.place(state.commit) else { return };
         let is_last = place + 1 == self.tail.len();
         match self.tail.get_mut(place) {
