@@ -226,8 +226,8 @@ fn a_burst_of_writes_delays_a_large_checkpoint_for_a_bounded_amount_of_log() {
         puts / 10
     };
     assert_eq!(megabytes_until_checkpoint(16, Span::millis(100)), 16);
-    assert_eq!(megabytes_until_checkpoint(300, Span::millis(1)), 256, "four segments");
-    assert_eq!(megabytes_until_checkpoint(540, Span::millis(1)), 270, "half of the checkpoint");
+    assert_eq!(megabytes_until_checkpoint(300, Span::millis(1)), 255, "four segments, with their frames");
+    assert_eq!(megabytes_until_checkpoint(540, Span::millis(1)), 269, "half of the checkpoint");
     assert_eq!(megabytes_until_checkpoint(16, Span::secs(3)), 4, "slow writes are no burst");
 }
 

@@ -15,6 +15,8 @@ const ORPHAN_POLLS_MAX: u64 = 1;
 
 /// The name of the task that runs the core.
 const CORE: &str = "turns";
+/// This task works for streams, which outlive the hub that started it while a member stops.
+const WATCH_ENCODER: &str = "watch-encoder";
 
 pub struct BoundedWork {
     nodes: Nodes,
@@ -82,7 +84,7 @@ impl BoundedWork {
 
 observer! {
     impl Observer for BoundedWork (&mut self, world) {
-        Worked { member, task, is_orphan: true, .. } => { self.orphan_worked(member, task, world) }
+        Worked { member, task, is_orphan: true, .. } if task.name != WATCH_ENCODER => { self.orphan_worked(member, task, world) }
         Worked { member, task, work, .. } => { self.worked(member, task, work.records, world) }
         Booting { member } => { self.orphans[member] = (0, 0) }
     }
