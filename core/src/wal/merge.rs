@@ -201,7 +201,9 @@ impl<'a> Replay<'a> {
             Some(place) if self.tail.get(place).is_some_and(|held| held.entry == entry) => return,
             Some(place) => self.replace_from(place),
             // An overwrite that begins before this run. A member that had lost its state begins at a committed index.
-            None if self.place(entry.index).is_none() && entry.index > self.commit.max(1) => self.replace_from(0),
+            None if self.place(entry.index).is_none() && entry.index > self.commit.max(1) => {
+                self.replace_from(0)
+            }
             None => self.closed.append(&mut self.tail),
         }
         self.tail.push(Candidate {
