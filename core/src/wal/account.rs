@@ -137,6 +137,8 @@ impl<'a> Wal<'a> {
         for (run, origin) in unused {
             let kind = match origin {
                 Origin::Copy => StrayKind::Stale,
+                // Before the first commit, the list of members may be incomplete.
+                Origin::Foreign if commit == 0 && run.head.is_none() => StrayKind::Unverified,
                 Origin::Foreign => StrayKind::Foreign,
                 Origin::Ours | Origin::Unverified if is_torn(run, origin) => StrayKind::Torn,
                 Origin::Ours | Origin::Unverified => judge(run, &kept, self.base.start.index, commit),
@@ -273,7 +275,7 @@ impl<'a> Wal<'a> {
         let indices = newest.entries().map(|entry| entry.index).chain(newest.marks().map(|mark| mark.index));
         let named = self.segments[newest.last().at.segment].0.first_index.saturating_sub(1);
         // One block after a hole may be a misplaced block, in the place of the real end.
-        let is_one_block = newest.head.is_none() && newest.bytes() <= BLOCK;
+        let is_one_block = newest.bytes() <= BLOCK;
         // Hard states alone do not tell how many entries a hole before them held.
         let is_counted = newest.entries().next().is_some() || newest.head.is_some();
         // Entries below the name of their segment may be a misplaced block, in the place of the real end.
