@@ -186,7 +186,9 @@ fn serve(settings: &Settings) -> Result<(), String> {
                 () = node.expelled() => {
                     let error = "the member has been permanently removed from the cluster";
                     tracing::warn!(error, "server error");
-                    tracing::warn!("data-dir used by this member must be removed");
+                    // Scripts match etcd's text, so the safer advice is a field.
+                    let advice = "move it aside, and keep it until the remaining members are healthy";
+                    tracing::warn!(advice, "data-dir used by this member must be removed");
                     reports.abort();
                     notifier.stopping().await;
                     member.stop().await;

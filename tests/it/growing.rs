@@ -93,6 +93,7 @@ async fn membership_changes_lose_no_acknowledged_write() {
     let log = members[2].log_text();
     assert!(log.contains("the member has been permanently removed from the cluster"), "{log}");
     assert!(log.contains("data-dir used by this member must be removed"), "{log}");
+    assert!(log.contains("move it aside"), "{log}");
     joining.wait_healthy();
     listed.lock().unwrap()[2] = joining.client.clone();
     members[2] = joining;
