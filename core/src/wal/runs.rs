@@ -128,7 +128,7 @@ struct Scan<'a> {
 
 struct Unverified {
     header: Header,
-    /// It does not continue the checksum of the frame before it.
+    /// It does not continue the checksum of the frame before it, or its sector is known to be damaged.
     has_failed: bool,
     /// The run that ends in the sector with this frame's checksum.
     after: Option<usize>,
@@ -177,7 +177,9 @@ impl Scan<'_> {
             }
             if let Some(header) = Header::read(self.bytes, at) {
                 let previous = self.unverified.remove(&at);
-                let has_failed = previous.is_some() || at == from && ended.is_some();
+                // A run that ends earlier in this sector shows damage that is finer than sectors.
+                let is_in_damage = at == from || !from.is_multiple_of(SECTOR) && from / SECTOR == at / SECTOR;
+                let has_failed = previous.is_some() || is_in_damage && ended.is_some();
                 if let Some(previous) = previous
                     && let Ok(record) = self.read(at, previous.header.crc, previous.header.kind == Kind::Crc)
                 {

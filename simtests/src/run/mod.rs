@@ -219,6 +219,11 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let is_clean =
         verdict == Verdict::Clean && !harness.cluster.has_violation() && options.spec != SpecChecks::Only;
     if let Some(last) = harness.plan.epilogue.filter(|last| is_clean && last.fits(&harness.plan)) {
+        // The end of a fault may come after the storm, and would start a member that the epilogue has stopped.
+        let faults_end = harness.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).max();
+        if let Some(end) = faults_end.filter(|end| *end > handle.now()) {
+            handle.sleep_until(end).await;
+        }
         epilogue::play(last, &harness.cluster, harness.plan.seed).await;
     }
     let outcome = handle.enter(|world| {
