@@ -175,3 +175,19 @@ proptest! {
         prop_assert!(left + 4096 / (size + 50) + 4 > whole.entries.len(), "{} of {}", left, whole.entries.len());
     }
 }
+
+/// No checksum covers the first record after a hole, so it counts only in a sector that shows no damage.
+#[test]
+fn a_changed_entry_after_a_hole_in_its_sector_is_not_kept() {
+    let mut files = varied(true);
+    let (whole, written) = (files.read().unwrap(), files.0[0].1.clone());
+    for hole in (64..400).step_by(8) {
+        for changed in hole + 8..hole + 108 {
+            files.0[0].1.clone_from(&written);
+            files.0[0].1[hole..hole + 8].fill(0);
+            files.0[0].1[changed] ^= 4;
+            let kept = left(&files).kept;
+            assert!(kept.iter().all(|entry| whole.entries.contains(entry)), "{hole}, {changed}: {kept:?}");
+        }
+    }
+}
