@@ -14,20 +14,20 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
     match action {
         Action::Crash => {
             world.crash(member);
-            world.after(lasting, move |world| world.start(member));
+            world.after(lasting, move |world| restart(world, member));
         }
         Action::PowerLoss => {
             world.lose_power(member);
-            world.after(lasting, move |world| world.start(member));
+            world.after(lasting, move |world| restart(world, member));
         }
         Action::Blackout => {
             all.clone().for_each(|member| world.lose_power(member));
-            world.after(lasting, move |world| all.for_each(|member| world.start(member)));
+            world.after(lasting, move |world| all.for_each(|member| restart(world, member)));
         }
         Action::Reset => {
             world.lose_power(member);
             others.iter().for_each(|&other| world.crash(other));
-            world.after(lasting, move |world| all.for_each(|member| world.start(member)));
+            world.after(lasting, move |world| all.for_each(|member| restart(world, member)));
         }
         Action::Pause => {
             world.pause(member);
@@ -70,7 +70,7 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
                     world.crash(member);
                 }
             });
-            world.after(lasting.max(dies + 1), move |world| world.start(member));
+            world.after(lasting.max(dies + 1), move |world| restart(world, member));
         }
         Action::IsolateThenPowerLoss => {
             isolate(world, member, others, lasting);
@@ -79,7 +79,7 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
                     world.lose_power(member);
                 }
             });
-            world.after(lasting, move |world| world.start(member));
+            world.after(lasting, move |world| restart(world, member));
         }
     }
 }
@@ -107,4 +107,11 @@ fn isolate(world: &mut World, member: Slot, others: Vec<Slot>, lasting: u64) {
             world.mend(other, member);
         }
     });
+}
+
+/// A timer from the storm may fire during an epilogue, which decides by itself who runs.
+fn restart(world: &mut World, member: Slot) {
+    if world.only_checker.is_none() {
+        world.start(member);
+    }
 }
