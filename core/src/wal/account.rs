@@ -279,8 +279,7 @@ impl<'a> Wal<'a> {
         // Hard states alone do not tell how many entries a hole before them held.
         let is_counted = newest.entries().next().is_some() || newest.head.is_some();
         // Entries below the name of their segment may be a misplaced block, in the place of the real end.
-        let is_in_place =
-            newest.head.is_some() || newest.entries().next_back().is_none_or(|last| last.index > named);
+        let is_in_place = newest.entries().next_back().is_none_or(|last| last.index > named);
         // Records of this member within or after the newest run are a torn write or an old block only if nothing else is
         // wrong. Beside other damage, they may be what a misplaced block has left of the real end.
         let first = self.damage(newest.first().at, Why::Frame);
