@@ -67,6 +67,7 @@ impl WorldHandle {
             archive: None,
             traces_raft: false,
             only_checker: None,
+            is_in_epilogue: false,
         };
         let handle = WorldHandle { world: Arc::new(Mutex::new(world)), engine };
         match &handle.engine {

@@ -216,6 +216,8 @@ pub struct World {
     pub traces_raft: bool,
     /// Violations by other checkers are ignored.
     pub only_checker: Option<&'static str>,
+    /// The checks of the run are over, and a script stops and starts the members.
+    pub is_in_epilogue: bool,
 }
 
 impl World {

@@ -105,7 +105,7 @@ pub async fn play(epilogue: Epilogue, cluster: &Cluster, seed: u64) {
     }
     let first = rng.index(slots.len());
     slots.rotate_left(first);
-    cluster.handle().enter(|world| world.only_checker = Some(CHECKER));
+    cluster.handle().enter(|world| (world.only_checker, world.is_in_epilogue) = (Some(CHECKER), true));
     let mut play = Play { cluster, rng, slots };
     // Members save what they know of their peers.
     play.pause(3).await;

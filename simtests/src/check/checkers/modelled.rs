@@ -187,6 +187,7 @@ fn stored(view: &View, log_position: &LogPosition) -> Option<Box<Backend>> {
 
 /// The newest undamaged checkpoint of each member.
 fn checkpoints(cluster: &Cluster) -> Vec<Sample> {
+    let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
     let newest = |slot: Slot| {
         cluster.handle().enter(|world| {
             let disk = world.disk(slot);
@@ -196,7 +197,12 @@ fn checkpoints(cluster: &Cluster) -> Vec<Sample> {
                 Some((u64::from_str_radix(name, 16).ok()?, file)).filter(|_| !is_damaged)
             });
             let (index, file) = files.max_by_key(|(index, _)| *index)?;
-            let state = State::Stored(Backend::read(file).map(Box::new));
+            let mut backend = Backend::read(file);
+            // An import keeps the TTL that was asked for, and a start raises it to the member's minimum.
+            for lease in backend.iter_mut().flat_map(|backend| backend.leases.values_mut()) {
+                lease.ttl = lease.ttl.max(ttl_min);
+            }
+            let state = State::Stored(backend.map(Box::new));
             Some(Sample { index, who: format!("the checkpoint of m{} at {index}", slot + 1), state })
         })
     };

@@ -111,7 +111,7 @@ fn isolate(world: &mut World, member: Slot, others: Vec<Slot>, lasting: u64) {
 
 /// A timer from the storm may fire during an epilogue, which decides by itself who runs.
 fn restart(world: &mut World, member: Slot) {
-    if world.only_checker.is_none() {
+    if !world.is_in_epilogue {
         world.start(member);
     }
 }
