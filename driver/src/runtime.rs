@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Line, Member, MemberId, Moment, Replica,
+    Line, Member, MemberId, Moment, Replica, Span,
     checkpoint::{Beginning, Sums},
     raft,
 };
@@ -15,6 +15,7 @@ use detcd_proto::{etcdserverpb as pb, leasepb, raftpb};
 use std::{
     future::{Future, poll_fn},
     io,
+    pin::pin,
     task::{Poll, Waker},
 };
 
@@ -322,4 +323,15 @@ pub enum CallFailed {
     Refused,
     /// No answer. The peer may have carried out the call or not.
     Unreachable,
+}
+
+/// The output of `work`, or None after `timeout`.
+pub(crate) async fn within<R: Runtime, T>(rt: &R, timeout: Span, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    let mut sleep = pin!(rt.sleep_until(rt.now() + timeout));
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending => sleep.as_mut().poll(cx).map(|()| None),
+    })
+    .await
 }

@@ -1,8 +1,6 @@
 //! The order in which a server stops: its clients' connections first, so that each call gets its true response, then the member.
-use crate::{Node, Runtime};
+use crate::{Node, Runtime, runtime::within};
 use detcd_core::Span;
-use futures_util::future::{Either, select};
-use std::pin::pin;
 
 /// Time for the last responses when the member has stopped.
 const LAST_RESPONSES: Span = Span::secs(1);
@@ -23,15 +21,10 @@ pub async fn shut_down<R: Runtime>(node: &Node<R>, connections: &mut impl Connec
     connections.drain();
     // A watch would keep its connection open for ever.
     node.end_watches();
-    let has_drained = within(rt, node.config().request_timeout(), connections.ended()).await;
+    let has_drained = within(rt, node.config().request_timeout(), connections.ended()).await.is_some();
     node.stop().await;
     if !has_drained {
         within(rt, LAST_RESPONSES, connections.ended()).await;
     }
     connections.cut();
-}
-
-/// Whether the work ends in time.
-async fn within<R: Runtime>(rt: &R, span: Span, work: impl Future<Output = ()>) -> bool {
-    matches!(select(pin!(work), pin!(rt.sleep_until(rt.now() + span))).await, Either::Left(_))
 }

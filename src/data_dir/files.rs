@@ -23,26 +23,6 @@ const PIECE_BYTES: usize = 1 << 20;
 const SECTOR: u64 = 512;
 const DIGEST: u64 = 32;
 
-pub fn load(path: &Path) -> Result<Loaded, String> {
-    FILES.load(path)
-}
-
-pub fn has_backend(snaps: &Path) -> bool {
-    FILES.has_backend(snaps)
-}
-
-pub fn check_sums(path: &Path, sums: &Path) -> Result<(), String> {
-    FILES.check_sums(path, sums)
-}
-
-pub fn names_if_any(folder: &Path) -> Result<Vec<String>, String> {
-    FILES.names_if_any(folder)
-}
-
-pub fn sync_folder(folder: &Path) -> Result<(), String> {
-    FILES.sync_folder(folder)
-}
-
 pub fn open(path: &Path) -> Result<File, String> {
     File::open(path).map_err(|error| describe("open", path, &error))
 }

@@ -1,10 +1,8 @@
 //! Procedures that must not lose an acknowledged write: copies of `member/snap/db`, and restarts after a lost disk.
-use crate::support::{Folder, Member, TIMEOUT, alone, etcdutl, retry, started, started_cluster, stdout_of};
+use crate::support::{Folder, Member, alone, etcdutl, retry, started, started_cluster, stdout_of};
 use std::{
     fs,
     path::{Path, PathBuf},
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 fn backend(member: &Member) -> PathBuf {
@@ -18,14 +16,6 @@ fn lose_disk(member: &mut Member) {
 
 fn keys(member: &Member) -> Vec<String> {
     retry(member, &["get", "", "--from-key", "--keys-only"]).split_whitespace().map(str::to_owned).collect()
-}
-
-fn wait_for_line(member: &Member, text: &str) {
-    let begun = Instant::now();
-    while !member.log_text().contains(text) {
-        assert!(begun.elapsed() < TIMEOUT, "no {text:?} in {}", member.log_text());
-        sleep(Duration::from_millis(50));
-    }
 }
 
 /// A stopped member whose data directory is restored from a copy of `db`.
@@ -106,7 +96,7 @@ fn an_empty_member_that_reached_no_peer_at_its_start_does_not_vote() {
     members[0].kill();
     lose_disk(&mut members[1]);
     members[1].start();
-    wait_for_line(&members[1], "starting local member");
+    members[1].wait_for_line("starting local member");
     members[2].start();
     assert_eq!(members[1].wait_ended().code(), Some(1));
     assert!(members[1].log_text().lines().last().unwrap().contains("has already been bootstrapped"));
@@ -124,9 +114,9 @@ fn two_histories_are_reported_once_and_both_stay() {
     members[1..].iter_mut().for_each(Member::start);
     (0..30).for_each(|_| drop(retry(&members[1], &["put", "new", "x"])));
     members[0].start();
-    wait_for_line(&members[0], "this member has the old data");
+    members[0].wait_for_line("this member has the old data");
     for member in &members[1..] {
-        wait_for_line(member, "found two histories");
+        member.wait_for_line("found two histories");
         assert_eq!(keys(member), ["new"]);
     }
     let found = String::from_utf8(members[1].etcdctl(&["diagnose"]).stdout).unwrap();

@@ -151,17 +151,6 @@ fn requests_that_cross_the_end_of_their_stream_do_not_cost_the_connection() {
     });
 }
 
-fn wait_for_line(member: &Member, text: &str) -> String {
-    let begun = std::time::Instant::now();
-    loop {
-        if let Some(line) = member.log_text().lines().find(|line| line.contains(text)) {
-            return line.to_string();
-        }
-        assert!(begun.elapsed() < TIMEOUT, "no {text} in {}", member.log_text());
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-}
-
 #[test]
 fn a_connection_that_is_closed_for_a_limit_is_logged() {
     let endless_headers =
@@ -173,7 +162,7 @@ fn a_connection_that_is_closed_for_a_limit_is_logged() {
         let mut client = Client::connect(&member);
         client.send(&frames);
         assert!(client.wait_for(GOAWAY).ends_with(limit.as_bytes()));
-        let line = wait_for_line(&member, "closed a client connection");
+        let line = member.wait_for_line("closed a client connection");
         let address = client.0.get_ref().local_addr().unwrap().to_string();
         assert!(line.contains(limit) && line.contains(&address), "{line}");
     }

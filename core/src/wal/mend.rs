@@ -17,7 +17,7 @@ pub struct Mended {
 /// Reads the frame at `at`. `before` is the checksum of the records before it, `expected` the only type that can be there.
 /// None if nothing or more than one bit is wrong.
 pub fn mended(segment: &[u8], at: usize, before: u32, expected: Option<Kind>) -> Option<Mended> {
-    let word = u64::from_le_bytes(*segment.get(at..)?.first_chunk::<WORD>()?);
+    let word = frame::word_at(segment, at)?;
     let bytes = segment.get(at + WORD..)?;
     let next = |length: usize| at + WORD + length.next_multiple_of(WORD);
     let length = frame::read_word(word).map(|(length, _)| length);

@@ -12,14 +12,11 @@ pub use install::{Decision, Installer};
 pub use receive::{InboundStreams, Receiver};
 pub use send::{Outgoing, Sender};
 
-use crate::{Runtime, checkpoint_files as files, pipe::Ack};
+use crate::{checkpoint_files as files, pipe::Ack};
 use detcd_core::{Span, checkpoint::Sums};
 use std::{
     collections::BTreeMap,
-    future::{Future, poll_fn},
-    pin::pin,
     sync::{Arc, Mutex},
-    task::Poll,
 };
 
 /// Timeout for one piece.
@@ -58,15 +55,4 @@ pub fn bytes_max(quota: i64) -> u64 {
 /// The next start removes files with such a name.
 fn temporary_path(number: u64) -> String {
     files::draft(&format!("received.{number}"))
-}
-
-/// The output of `work`, or None after `timeout`.
-async fn within<R: Runtime, T>(rt: &R, timeout: Span, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    let mut sleep = pin!(rt.sleep_until(rt.now() + timeout));
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending => sleep.as_mut().poll(cx).map(|()| None),
-    })
-    .await
 }

@@ -1,12 +1,13 @@
 //! Receives snapshots into temporary files, one at a time: a later stream replaces an earlier one, unless that has a
 //! newer term. The part that a broken stream left is kept for a while, so that the next stream can continue it.
-use super::{PIECE_TIMEOUT, ReceivedSnapshot, ReceivedSnapshots, temporary_path, within};
+use super::{PIECE_TIMEOUT, ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, File, Inbound, Level, Net, Runtime,
     latch::Latch,
     mailbox::Mailbox,
     meters::{Direction, Meters},
     pipe::{Broken, PipeOut},
+    runtime::within,
 };
 use detcd_core::{
     Input, Line, MemberId, Span,

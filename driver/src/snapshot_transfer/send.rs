@@ -1,11 +1,12 @@
 //! Streams a checkpoint from this member's disk to a peer.
-use super::{PIECE_TIMEOUT, within};
+use super::PIECE_TIMEOUT;
 use crate::{
     Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, StreamFailed, checkpoint_files as files,
     latch::Latch,
     mailbox::Mailbox,
     meters::{Direction, Meters},
     pipe::{PipeIn, pipe},
+    runtime::within,
 };
 use bytes::Buf as _;
 use detcd_core::{

@@ -56,14 +56,14 @@ impl Files<'_> {
         self.lstat(path.as_ref()).is_ok_and(|facts| facts.kind == FileType::Symlink)
     }
 
-    /// The names in a folder, ascending.
+    /// The names in a directory, ascending.
     pub fn names(self, folder: &Path) -> Result<Vec<String>, String> {
         let mut names = self.list(folder).map_err(|error| describe("open", folder, &error))?;
         names.sort();
         Ok(names)
     }
 
-    /// Like [`Files::names`], but a missing folder has no files.
+    /// Like [`Files::names`], but a missing directory has no files.
     pub fn names_if_any(self, folder: &Path) -> Result<Vec<String>, String> {
         match self.stat(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -75,7 +75,7 @@ impl Files<'_> {
         self.names_if_any(folder).is_ok_and(|names| names.is_empty())
     }
 
-    /// Whether a folder is the root of a new volume: it has `lost+found` and nothing else.
+    /// Whether a directory is the root of a new volume: it has `lost+found` and nothing else.
     pub fn is_new_volume(self, folder: &Path) -> bool {
         self.list(folder).is_ok_and(|names| names == ["lost+found"])
     }
@@ -91,7 +91,7 @@ impl Files<'_> {
         path
     }
 
-    /// Creates a folder and its parents, durably.
+    /// Creates a directory and its parents, durably.
     pub fn make_folder(self, folder: &Path) -> Result<(), String> {
         let parent = parent_of(folder);
         if self.is_dir(folder) || parent == folder {
@@ -114,7 +114,7 @@ impl Files<'_> {
         }
     }
 
-    /// Makes the folder's entries durable.
+    /// Makes the directory's entries durable.
     pub fn sync_folder(self, folder: &Path) -> Result<(), String> {
         self.sync_dir(folder).map_err(|error| describe("sync", folder, &error))
     }
@@ -131,12 +131,12 @@ impl Files<'_> {
         removed(path, self.unlink(path))
     }
 
-    /// Removes an empty folder. A missing one is no error.
+    /// Removes an empty directory. A missing one is no error.
     pub fn remove_folder(self, path: &Path) -> Result<(), String> {
         removed(path, self.rmdir(path))
     }
 
-    /// Removes a folder with its content, and follows no symbolic link. A missing one is no error.
+    /// Removes a directory with its content, and follows no symbolic link. A missing one is no error.
     pub fn remove_all(self, path: &Path) -> Result<(), String> {
         if !self.lstat(path).is_ok_and(|facts| facts.kind == FileType::Directory) {
             return self.remove_file(path);
@@ -152,7 +152,7 @@ impl Files<'_> {
         self.sync_folder(parent_of(path))
     }
 
-    /// Creates a file atomically. The caller syncs its folder.
+    /// Creates a file atomically. The caller syncs its directory.
     pub fn write(self, path: &Path, bytes: &[u8]) -> Result<(), String> {
         self.write_by(path, |file| file.append(bytes))
     }

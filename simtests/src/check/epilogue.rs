@@ -1,13 +1,10 @@
 //! Plays an [`Epilogue`] and judges it. A lost disk breaks the assumptions of Raft, so no other checker applies meanwhile.
 use crate::{
-    plan::epilogue::Epilogue, world::cluster::Cluster, world::nemesis::BOOTED, world::shared::Shared,
+    plan::epilogue::Epilogue, world::cluster::Cluster, world::nemesis::BOOTED, world::origin::try_load,
+    world::shared::Shared,
 };
 use bytes::Bytes;
-use detcd_core::{
-    KeyRange, SeededBugs,
-    checkpoint::{Loader, snap},
-    store::Keyspace,
-};
+use detcd_core::{KeyRange, checkpoint::snap, store::Keyspace};
 use detcd_proto::{
     etcdserverpb::{PutRequest, RangeRequest},
     raftpb::{Message, MessageType},
@@ -256,10 +253,11 @@ impl Play<'_> {
         self.until(is_down).await.ok_or_else(|| format!("m{} does not stop", slot + 1))?;
         self.each(&[slot], World::lose_power);
         let copy = handle.enter(|world| backend(world, slot).to_vec());
-        let copy = load(&copy)
+        let copy = try_load(&copy)
+            .map(|loaded| loaded.view.keyspace)
             .map_err(|why| format!("member/snap/db of the stopped m{} is unusable: {why}", slot + 1))?;
         // Leases may have expired since, and compactions may have followed.
-        let every_key = KeyRange::new(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+        let every_key = KeyRange::all();
         let is_current = copy.get(b"last", 0).is_some()
             && (copy.revision() > before.revision()
                 || copy.range(&every_key, 0).eq(before.range(&every_key, 0)));
@@ -270,13 +268,4 @@ impl Play<'_> {
             .await
             .ok_or_else(|| Some(format!("m{} does not start after a clean stop", slot + 1)))
     }
-}
-
-fn load(file: &[u8]) -> Result<Keyspace, String> {
-    let mut loader = Loader::new(file.len() as u64, SeededBugs::NONE);
-    while let Some((offset, len)) = loader.wants() {
-        let rest = file.get(offset as usize..).unwrap_or_default();
-        loader.give(&rest[..len.min(rest.len())]).map_err(|damage| damage.to_string())?;
-    }
-    Ok(loader.finish().map_err(|damage| damage.to_string())?.view.keyspace)
 }

@@ -32,7 +32,7 @@ impl DefragArgs {
         let fields = serde_json::json!({ "path": path });
         let failed =
             |why| Exit::error(format!("Failed to defragment etcd data[{}] ({why})", folder.display()));
-        let has_backend = files::has_backend(&snaps);
+        let has_backend = FILES.has_backend(&snaps);
         if !has_backend && !is_of_detcd(&folder) {
             return Err(failed(describe("stat", &path, &std::io::ErrorKind::NotFound.into())));
         }
@@ -65,5 +65,5 @@ fn defragment(snaps: &Path, path: &Path) -> Result<(), String> {
     }
     let version = found.loaded.storage_version.clone();
     files::write_backend(path, found.loaded, version.as_deref())?;
-    files::sync_folder(snaps)
+    FILES.sync_folder(snaps)
 }

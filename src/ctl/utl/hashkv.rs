@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::FILES;
 use super::lock::lock;
 use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
@@ -31,7 +32,7 @@ impl HashKvArgs {
         // Before the lock, which a running member would never release.
         files::check_content(path).map_err(Exit::error)?;
         let _lock = lock(path, timeout)?;
-        let loaded = files::load(path).map_err(Exit::error)?;
+        let loaded = FILES.load(path).map_err(Exit::error)?;
         let found = loaded.view.keyspace.hash_kv(self.rev).map_err(|error| {
             // etcdutl reads the store directly, whose errors have no prefix.
             Exit::error(error.to_string().trim_start_matches("etcdserver: "))

@@ -101,7 +101,7 @@ impl MigrateArgs {
         };
         let stored = (target >= FIRST_STORED).then(|| target.to_string());
         files::write_backend(backend, found.loaded, stored.as_deref())?;
-        files::sync_folder(&snaps)?;
+        FILES.sync_folder(&snaps)?;
         match steps {
             Some(steps) => {
                 for step in steps {
@@ -144,7 +144,7 @@ fn short(version: Version) -> String {
 
 /// The state in the backend file, or in a newer checkpoint of detcd.
 fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
-    let held = if files::has_backend(snaps) { FILES.locate(backend)?.index } else { 0 };
+    let held = if FILES.has_backend(snaps) { FILES.locate(backend)?.index } else { 0 };
     let names = fs::read_dir(snaps).map_err(|error| describe("open", snaps, &error))?;
     let images = names.flatten().filter_map(|name| snap::parse_image_name(name.file_name().to_str()?));
     // Only detcd's checkpoints have checksums.
@@ -152,10 +152,10 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
     match own {
         Some(index) => {
             let path = snaps.join(snap::image_name(index));
-            files::check_sums(&path, &snaps.join(snap::sums_name(index)))?;
+            FILES.check_sums(&path, &snaps.join(snap::sums_name(index)))?;
             FILES.inspect(&path)
         }
-        None if files::has_backend(snaps) => {
+        None if FILES.has_backend(snaps) => {
             files::check_content(backend).and_then(|()| FILES.inspect(backend))
         }
         None => unwritten_state(&snaps.with_file_name("wal")),

@@ -101,7 +101,7 @@ impl RestoreArgs {
         if !self.skip_hash_check {
             files::check_digest(file)?;
         }
-        let loaded = files::load(file)?;
+        let loaded = FILES.load(file)?;
         let cluster = ClusterId::of_members(members.iter().map(|member| member.id)).to_string();
         for member in &members {
             let added = serde_json::json!({

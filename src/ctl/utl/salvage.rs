@@ -16,7 +16,7 @@ use detcd_core::wal::{Account, End, SegmentName, Stray, StrayKind, Superseded};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::{log, log_folder};
+use super::{FILES, log, log_folder};
 use crate::cli::{Exit, write_out};
 use crate::data_dir::files;
 use crate::go::describe;
@@ -74,7 +74,7 @@ impl SalvageArgs {
             return Err(format!("{} is in use: stop the member first", folder.display()));
         }
         let snaps = folder.join(snap::FOLDER);
-        let names = files::names_if_any(&snaps)?;
+        let names = FILES.names_if_any(&snaps)?;
         let named = names.iter().map(|name| name.strip_suffix(snap::BROKEN).unwrap_or(name));
         let named =
             named.filter_map(|name| snap::parse_image_name(name).or(snap::parse_name(name).map(|it| it.1)));
@@ -92,7 +92,7 @@ impl SalvageArgs {
         let (index, revision, keys) = (log_position.index, view.keyspace.revision(), view.keyspace.len());
         files::write_snapshot(file, Image::new(view, &log_position))?;
         let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-        files::sync_folder(parent.unwrap_or(Path::new(".")))?;
+        FILES.sync_folder(parent.unwrap_or(Path::new(".")))?;
         let mut text = format!(
             "Saved as {}: {keys} keys at revision {revision}, up to log index {index}\n",
             file.display()
@@ -115,20 +115,19 @@ impl SalvageArgs {
                 images.push((index, folder.join(name), Some(folder.join(snap::sums_name(index) + suffix))));
             }
         }
-        if files::has_backend(folder) {
+        if FILES.has_backend(folder) {
             let (path, sums) = (folder.join(snap::BACKEND), folder.join(snap::BACKEND_SUMS));
             // If its index is unreadable, it is tried last.
-            let (index, is_changed) =
-                files::FILES.locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
+            let (index, is_changed) = FILES.locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
             // etcd leaves the checksums as they are when it writes to the file.
             let sums = (sums.exists() && !is_changed).then_some(sums);
             images.push((index, path, sums));
         }
         images.sort_by_key(|(index, path, sums)| (Reverse(*index), sums.is_none(), path.clone()));
         images.into_iter().find_map(|(_, path, sums)| {
-            let checked = sums.map_or(Ok(()), |sums| files::check_sums(&path, &sums));
+            let checked = sums.map_or(Ok(()), |sums| FILES.check_sums(&path, &sums));
             let loaded =
-                if self.skip_hash_check { Ok(()) } else { checked.clone() }.and_then(|()| files::load(&path));
+                if self.skip_hash_check { Ok(()) } else { checked.clone() }.and_then(|()| FILES.load(&path));
             let loaded =
                 loaded.map_err(|why| log_problem("warn", "cannot read a checkpoint", &path, &why)).ok()?;
             if let Err(why) = &checked {
@@ -211,12 +210,9 @@ fn log_problem(level: &str, what: &str, path: &Path, why: &str) {
 }
 
 fn segments(folder: &Path) -> Result<Vec<(SegmentName, Bytes)>, String> {
-    let mut names: Vec<SegmentName> =
-        files::names_if_any(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
-    names.sort();
     let read = |name: SegmentName| {
         let path = folder.join(name.file_name());
         Ok((name, fs::read(&path).map_err(|error| describe("read", &path, &error))?.into()))
     };
-    names.into_iter().map(read).collect()
+    FILES.segments(folder)?.into_iter().map(read).collect()
 }

@@ -305,6 +305,18 @@ impl Member {
         }
     }
 
+    /// Returns the first line of the log that contains `text`.
+    pub fn wait_for_line(&self, text: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            if let Some(line) = self.log_text().lines().find(|line| line.contains(text)) {
+                return line.to_string();
+            }
+            assert!(begun.elapsed() < TIMEOUT, "no {text} in {}", self.log_text());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     /// Waits until the process exits.
     pub fn wait_ended(&mut self) -> std::process::ExitStatus {
         let begin = Instant::now();

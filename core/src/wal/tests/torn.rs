@@ -1,10 +1,10 @@
 //! A torn write always starts, and other damage is never truncated where the file can tell: with stamps, without, and mixed.
 use super::*;
-use crate::Rng;
+use crate::{
+    Rng,
+    wal::frame::{BLOCK, SECTOR},
+};
 use core::ops::Range;
-
-const SECTOR: usize = 512;
-const BLOCK: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writers {

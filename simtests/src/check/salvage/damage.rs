@@ -4,8 +4,8 @@ use super::{
     oracle::Written,
 };
 use detcd_core::Rng;
+use detcd_runtime_sim::disk::SECTOR;
 
-const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,12 +10,13 @@ use self::{history::Segments, oracle::Written};
 use super::checkers::WrittenLogs;
 use crate::world::{
     cluster::Cluster,
+    origin::try_load,
     wal::{self, CHECKPOINTS, FOLDER, is_log},
 };
 use bytes::Bytes;
 use detcd_core::{
     Rng, SeededBugs,
-    checkpoint::{Loaded, Loader, SalvageOptions, salvage, snap},
+    checkpoint::{Loaded, SalvageOptions, salvage, snap},
     wal::{Account, Replayed, Start},
 };
 use detcd_runtime_sim::{Slot, disk::DiskContents, transcript::StableHasher};
@@ -122,10 +123,5 @@ fn load(disk: &DiskContents, index: u64) -> Option<Loaded> {
     if disk.damaged().any(|name| name == path) {
         return None;
     }
-    let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE);
-    while let Some((offset, len)) = loader.wants() {
-        let rest = image.get(offset as usize..).unwrap_or_default();
-        loader.give(&rest[..len.min(rest.len())]).ok()?;
-    }
-    loader.finish().ok()
+    try_load(image).ok()
 }

@@ -8,12 +8,11 @@ use detcd_proto::{
     raftpb::{ConfChange, Entry, HardState},
     walpb,
 };
+use detcd_runtime_sim::disk::SECTOR;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
 };
-
-const SECTOR: usize = 512;
 
 /// An undamaged WAL.
 pub struct Written {

@@ -105,13 +105,18 @@ fn image(view: View, log_position: &LogPosition) -> Vec<u8> {
     bytes
 }
 
-fn load(file: &[u8]) -> Loaded {
+/// Reads a backend file or a checkpoint.
+pub fn try_load(file: &[u8]) -> Result<Loaded, String> {
     let mut loader = Loader::new(file.len() as u64, SeededBugs::NONE);
     while let Some((offset, len)) = loader.wants() {
         let rest = file.get(offset as usize..).unwrap_or_default();
-        loader.give(&rest[..len.min(rest.len())]).expect("a file of our own");
+        loader.give(&rest[..len.min(rest.len())]).map_err(|damage| damage.to_string())?;
     }
-    loader.finish().expect("a file of our own")
+    loader.finish().map_err(|damage| damage.to_string())
+}
+
+fn load(file: &[u8]) -> Loaded {
+    try_load(file).expect("a file of our own")
 }
 
 fn conf_state(members: &[Member]) -> ConfState {

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{Source, counted, describe, point_json, time};
 use crate::cli::{Exit, error_line, shell_word, write_out};
+use crate::ctl::utl::FILES;
 use crate::data_dir::files;
 use crate::go::format_time;
 
@@ -71,7 +72,7 @@ impl RestoreArgs {
         let bump = (ahead > SKIP / 10).then(|| ahead.saturating_add(SKIP));
         let (keys, leases) = (view.keyspace.len() as u64, view.leases.len() as u64);
         files::write_snapshot(&self.file, Image::new(view, &log_position)).map_err(Exit::error)?;
-        files::sync_folder(folder).map_err(Exit::error)?;
+        FILES.sync_folder(folder).map_err(Exit::error)?;
         for warning in &warnings {
             error_line!("Warning: {warning}");
         }
