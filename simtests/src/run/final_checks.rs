@@ -271,7 +271,8 @@ fn state_follows_from_log(run: &FinalChecks<'_>) -> Option<Finding> {
         return Some(("state-of-log", text));
     }
     if run.plan.has_model {
-        match run.model_comparison.compare(&run.cluster, &log) {
+        let past = run.written_logs.past().last().map_or(0, |entry| entry.index);
+        match run.model_comparison.compare(&run.cluster, &log, past) {
             Ok(n) => run.cluster.handle().enter(|world| world.count_many("judged: states by a model", n)),
             Err(text) => return Some(("reference-model", model_origin::with_entry(run, &log, text))),
         }

@@ -91,11 +91,11 @@ impl ModelComparison {
     }
 
     /// Compares all states with the model, which applies `log`. The members must have converged. Returns the number of
-    /// compared states, or the first difference.
-    pub fn compare(&self, cluster: &Cluster, log: &BTreeMap<u64, Entry>) -> Result<u64, String> {
+    /// compared states, or the first difference. `past`: the last index that was committed before the run.
+    pub fn compare(&self, cluster: &Cluster, log: &BTreeMap<u64, Entry>, past: u64) -> Result<u64, String> {
         let mut samples = std::mem::take(&mut *self.samples.lock());
         samples.extend(last_states(cluster));
-        samples.extend(checkpoints(cluster));
+        samples.extend(checkpoints(cluster, past));
         self.compare_samples(cluster, log, samples)
     }
 
@@ -186,7 +186,7 @@ fn stored(view: &View, log_position: &LogPosition) -> Option<Box<Backend>> {
 }
 
 /// The newest undamaged checkpoint of each member.
-fn checkpoints(cluster: &Cluster) -> Vec<Sample> {
+fn checkpoints(cluster: &Cluster, past: u64) -> Vec<Sample> {
     let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
     let newest = |slot: Slot| {
         cluster.handle().enter(|world| {
@@ -199,8 +199,8 @@ fn checkpoints(cluster: &Cluster) -> Vec<Sample> {
             let (index, file) = files.max_by_key(|(index, _)| *index)?;
             let mut backend = Backend::read(file);
             // An import keeps the TTL that was asked for, and a start raises it to the member's minimum.
-            for lease in backend.iter_mut().flat_map(|backend| backend.leases.values_mut()) {
-                lease.ttl = lease.ttl.max(ttl_min);
+            if let Some(imported) = backend.as_mut().filter(|_| index <= past) {
+                imported.leases.values_mut().for_each(|lease| lease.ttl = lease.ttl.max(ttl_min));
             }
             let state = State::Stored(backend.map(Box::new));
             Some(Sample { index, who: format!("the checkpoint of m{} at {index}", slot + 1), state })
