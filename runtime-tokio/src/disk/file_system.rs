@@ -1,5 +1,5 @@
 //! The machine's file system, for start-up and the offline tools.
-use super::{access::PRIVATE, map};
+use super::{access::PRIVATE, lock, map};
 use bytes::Bytes;
 use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
 use rustix::fs::{CWD, RenameFlags, renameat_with, statvfs};
@@ -97,6 +97,12 @@ struct OsFile {
     path: PathBuf,
 }
 
+impl Drop for OsFile {
+    fn drop(&mut self) {
+        lock::release(&self.file);
+    }
+}
+
 impl OpenFile for OsFile {
     fn stat(&self) -> io::Result<Metadata> {
         self.file.metadata().map(metadata)
@@ -149,5 +155,24 @@ fn metadata(facts: fs::Metadata) -> Metadata {
         born: born.and_then(|born| u64::try_from(born.as_nanos()).ok()),
         modified: nanos(facts.mtime(), facts.mtime_nsec()),
         changed: nanos(facts.ctime(), facts.ctime_nsec()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Folder;
+
+    #[test]
+    fn a_lock_ends_with_its_file_although_a_forked_child_has_the_descriptor() {
+        let folder = Folder::new("unlock");
+        let path = folder.path().join("db");
+        let locked = OsFile { file: File::create(&path).unwrap(), path: path.clone() };
+        locked.try_lock().unwrap();
+        let _inherited = locked.file.try_clone().unwrap();
+        let next = OsFileSystem.open(&path, Access::Append).unwrap();
+        assert_eq!(next.try_lock().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        drop(locked);
+        next.try_lock().unwrap();
     }
 }

@@ -36,8 +36,14 @@ impl Locks {
     }
 
     pub fn release_backend(&mut self) {
-        self.backend = None;
+        self.backend.take().iter().for_each(release);
     }
+}
+
+/// Ends a `flock`. Closing the file would not, while a child between fork and exec has a copy of the descriptor.
+pub fn release(file: &File) {
+    // If the file system cannot lock, there is nothing to end.
+    file.unlock().ok();
 }
 
 /// Locks a log segment until the file is closed.
