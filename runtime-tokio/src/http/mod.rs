@@ -1,5 +1,6 @@
 //! The client port: gRPC over HTTP/2, the JSON gateway and status pages over HTTP/1, distinguished by the connection's first
 //! bytes.
+mod accept;
 mod access;
 mod closed;
 mod cork;
@@ -12,6 +13,7 @@ mod serve;
 mod streams;
 pub mod v2;
 
+pub use accept::serve;
 pub use access::Access;
 pub use metrics::{Metrics, ProxyMetrics};
-pub use serve::{Client, Clients, Handler, Kind, Limits, Respond, Traffic, serve};
+pub use serve::{Client, Clients, Handler, Kind, Limits, Respond, Traffic};

@@ -1,9 +1,9 @@
-//! Accepts clients and dispatches their requests.
+//! Serves one client connection and dispatches its requests.
 use super::{
     access::Access,
     closed,
     cork::cork,
-    expiring::{Expiring, ExpiringStreams},
+    expiring::ExpiringStreams,
     gateway,
     metrics::Metrics,
     pages,
@@ -15,17 +15,13 @@ use crate::{
     Running,
     answer::{self, Answer},
     grpc::{self, CommonName, Services, lookahead::Lookahead},
-    log::log,
     observe::ServerAddress,
     profile,
     read_to_end::ReadToEnd,
-    socket::{Listener, Stream},
+    socket::Stream,
     stop::Stopping,
-    threads::Reactors,
-    tls::Security,
 };
 use detcd_authority::LenientAuthority;
-use detcd_driver::Level;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -40,7 +36,6 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
-use tokio::sync::mpsc;
 use tonic::body::Body;
 
 /// Flow-control window of a stream in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
@@ -200,76 +195,12 @@ impl Handler {
     }
 }
 
-/// Serves clients until the server stops; resolves when every connection has ended.
-pub fn serve(
-    listener: impl Into<Listener>,
-    security: Security,
+pub(super) async fn serve_connection(
+    stream: Stream,
     handler: Handler,
-    reactors: Arc<Reactors>,
-    stopping: Stopping,
-    limits: Limits,
-) -> Running<()> {
-    start(listener.into(), security, handler, reactors, stopping, limits)
-}
-
-/// Has no type parameter, so that this crate compiles the code behind the box.
-fn start(
-    listener: Listener,
-    security: Security,
-    handler: Handler,
-    reactors: Arc<Reactors>,
-    stopping: Stopping,
-    limits: Limits,
-) -> Running<()> {
-    Box::pin(accept(listener, security, handler, reactors, stopping, limits))
-}
-
-async fn accept(
-    listener: Listener,
-    security: Security,
-    handler: Handler,
-    reactors: Arc<Reactors>,
-    stopping: Stopping,
+    mut stopping: Stopping,
     limits: Limits,
 ) {
-    let (alive, mut closed) = mpsc::channel::<Infallible>(1);
-    let mut draining = stopping.clone();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = draining.drained() => break,
-        };
-        match accepted.and_then(Stream::detach) {
-            Ok(stream) => {
-                let (handler, mut stopping, alive) = (handler.clone(), stopping.clone(), alive.clone());
-                let security = security.clone();
-                reactors.pick().spawn(async move {
-                    if let Ok(stream) = stream.attach() {
-                        let secured = tokio::select! {
-                            secured = security.secure(stream) => secured,
-                            () = stopping.drained() => None,
-                        };
-                        if let Some(stream) = secured {
-                            Expiring::new(serve_connection(stream, handler, stopping, limits)).await;
-                        }
-                    }
-                    drop(alive);
-                });
-            }
-            Err(error) => {
-                log(Level::Warn, format_args!("cannot accept a client: {error}"));
-                // The process may be out of file descriptors; closing connections return them.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        }
-    }
-    drop(listener);
-    drop(alive);
-    // Returns when the last connection drops its sender.
-    closed.recv().await;
-}
-
-async fn serve_connection(stream: Stream, handler: Handler, mut stopping: Stopping, limits: Limits) {
     let streams = Streams::default();
     let mut builder = auto::Builder::new(ExpiringStreams(streams.clone()));
     match handler.kind() {

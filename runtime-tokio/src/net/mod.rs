@@ -16,6 +16,7 @@
 //! `/leases/batch`: after a 404, each renewal is a `POST /leases`.
 //!
 //! Messages can be lost, repeated or reordered; Raft tolerates all of it.
+mod accept;
 pub mod client;
 mod dial;
 mod download;
@@ -36,13 +37,14 @@ mod serve;
 mod upload;
 mod version;
 
+pub use accept::serve;
 pub use client::{Dialer, TIMEOUT};
 pub use headers::Identity;
 pub use links::Net;
 pub use opening::{Opener, Opening, opening};
 pub use placement::Threads;
 pub use remote::{member_list, versions};
-pub use serve::{PeerFront, serve};
+pub use serve::PeerFront;
 pub use version::VersionJson;
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::{
     members,
     opening::Opening,
     peer::LinkMeters,
-    placement::{Placement, Threads},
+    placement::Placement,
     post::{FROM_REMOVED, NOT_LEARNER, NOT_READY, PARTIAL_PATH},
     renewals, upload,
     version::VersionJson,
@@ -16,16 +16,14 @@ use super::{
 use crate::{
     answer::{self, Answer, json, text},
     clock,
-    log::log,
     read_to_end::ReadToEnd,
-    socket::Listener,
+    socket,
     stop::Stopping,
-    tls::Security,
     workers,
 };
 use bytes::{Bytes, BytesMut};
 use detcd_core::{ClientError, Member, MemberId, checkpoint::Beginning};
-use detcd_driver::{CallFailed, Level, Node, PeerAnswer, PeerCall, Runtime};
+use detcd_driver::{CallFailed, Node, PeerAnswer, PeerCall, Runtime};
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb, raftpb};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
@@ -64,61 +62,31 @@ pub trait PeerFront: Clone + Send + Sync + 'static {
     fn call(&self, call: PeerCall) -> impl Future<Output = Result<PeerAnswer, CallFailed>> + Send;
 }
 
-/// Serves peers until the server stops, then closes every connection.
-pub async fn serve(
-    listener: impl Into<Listener>,
-    security: Security,
+pub(super) async fn serve_connection(
+    stream: socket::Stream,
     opening: Opening<impl PeerFront>,
-    threads: Threads,
+    placement: Arc<Placement>,
     mut stopping: Stopping,
 ) {
-    let listener = listener.into();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = stopping.cut() => return,
-        };
-        // While the member starts, another thread polls this loop. Raft's sockets must not depend on a reactor.
-        let registered = accepted.and_then(|stream| {
-            let _consensus = threads.consensus.enter();
-            stream.detach()?.attach()
-        });
-        let stream = match registered {
-            Ok(stream) => stream,
-            Err(error) => {
-                // The process may be out of file descriptors, or the peer disconnected; the listener stays usable.
-                log(Level::Warn, format_args!("cannot accept a peer: {error}"));
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                continue;
-            }
-        };
-        let (opening, mut stopping) = (opening.clone(), stopping.clone());
-        let security = security.clone();
-        let placement = Placement::new(threads.clone());
-        placement.clone().spawn(Box::pin(async move {
-            let Some(stream) = security.secure(stream).await else { return };
-            let cut = Arc::new(Notify::new());
-            let service = service_fn(|request| {
-                let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
-                let request = ReadToEnd::of(request);
-                async move {
-                    placement.move_for(request.uri().path()).await;
-                    Ok::<_, Infallible>(match opening.wait(request.headers()).await {
-                        Some((net, front)) => answer(net, front, cut, request).await,
-                        None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
-                    })
-                }
-            });
-            let connection = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .serve_connection(TokioIo::new(stream), service);
-            tokio::select! {
-                // The links report a disconnected peer.
-                _ = connection => {}
-                () = cut.notified() => {}
-                () = stopping.cut() => {}
-            }
-        }));
+    let cut = Arc::new(Notify::new());
+    let service = service_fn(|request| {
+        let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
+        let request = ReadToEnd::of(request);
+        async move {
+            placement.move_for(request.uri().path()).await;
+            Ok::<_, Infallible>(match opening.wait(request.headers()).await {
+                Some((net, front)) => answer(net, front, cut, request).await,
+                None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
+            })
+        }
+    });
+    let connection =
+        http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service);
+    tokio::select! {
+        // The links report a disconnected peer.
+        _ = connection => {}
+        () = cut.notified() => {}
+        () = stopping.cut() => {}
     }
 }
 
