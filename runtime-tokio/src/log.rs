@@ -1,7 +1,9 @@
 //! The server's log, and the end of a process that cannot continue.
 mod queue;
+mod throttle;
 
 pub use queue::{Output, Queue, dropped_lines, flush};
+pub use throttle::Throttle;
 
 use crate::recorder;
 use detcd_core::{Line, line::Value};
