@@ -325,6 +325,16 @@ bugs! {
         "a follower knows only its leader's incarnation, and accepts a second history from another member";
     StaleBackendStays = "stale_backend_stays", "own", "":
         "member/snap/db keeps an old state while the member takes writes";
+    SilentStreamStays = "silent_stream_stays", "own", "":
+        "a half-open stream from a peer is never dialled again";
+    PostRetried = "post_retried", "own", "":
+        "a posted message is sent again after a failure, although the peer may have it";
+    EncoderOutlivesStream = "encoder_outlives_stream", "own", "":
+        "a new stream of appends omits the term and index that only the previous stream carried";
+    LossEndsLink = "loss_ends_link", "own", "":
+        "after a dropped message, a peer counts as disconnected although its streams are open";
+    StrangersStayUnknown = "strangers_stay_unknown", "own", "":
+        "a member does not respond to a leader that its log does not name yet";
 }
 
 /// The seeded bug that a member runs with, if any.

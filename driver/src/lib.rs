@@ -3,7 +3,8 @@
 //!
 //! `turn` calls the core, and `effect_executor` starts the effects. `log_writer`, `checkpoint_writer`, `snapshot_transfer`
 //! and `peers` report what disk and network have done. `front` has one method for each call of a client. `watch_hubs` serves
-//! watchers, and `archiver` uploads what was applied. `startup` prepares the data directory, and `shutdown` ends a server.
+//! watchers, and `archiver` uploads what was applied. `transport` runs the peer links. `startup` prepares the
+//! data directory, and `shutdown` ends a server.
 //! Nothing here decides anything about Raft, leases or keys.
 //!
 //! This crate is internal to detcd: its API can change in any release.
@@ -48,6 +49,7 @@ mod snapshot_transfer;
 mod spill_writer;
 pub mod startup;
 mod telemetry;
+pub mod transport;
 mod turn;
 mod versions;
 mod watch_encoder;

@@ -38,6 +38,38 @@ impl Count {
     }
 }
 
+/// The counters of the link to one peer.
+#[derive(Debug)]
+pub struct LinkMeters {
+    pub sent_bytes: Count,
+    pub received_bytes: Count,
+    /// The number of MsgApp messages, sent and received.
+    pub sent_appends: Count,
+    pub received_appends: Count,
+    /// Messages dropped or rejected.
+    pub sent_failures: Count,
+    /// Streams from the peer that broke.
+    pub received_failures: Count,
+    /// How often the last open stream was lost.
+    pub disconnected: Count,
+    pub round_trip: Histogram,
+}
+
+impl Default for LinkMeters {
+    fn default() -> LinkMeters {
+        LinkMeters {
+            sent_bytes: Count::default(),
+            received_bytes: Count::default(),
+            sent_appends: Count::default(),
+            received_appends: Count::default(),
+            sent_failures: Count::default(),
+            received_failures: Count::default(),
+            disconnected: Count::default(),
+            round_trip: Histogram::new(Span(100_000), 16),
+        }
+    }
+}
+
 /// All values seen since the start: a time series that has appeared once stays, so that no scrape misses it.
 #[derive(Debug)]
 pub struct SeenValues<T>(Mutex<BTreeSet<T>>);

@@ -79,7 +79,11 @@ impl Future for Turns {
         let (life, arrivals) = (this.sim.life(), &mut this.arrivals);
         // The life was alive and nothing has happened since the poll began.
         if life.has_mail() {
-            this.sim.handle().enter(|world| world.members[life.member].inbox.take_all(cx.waker(), arrivals));
+            this.sim.handle().enter(|world| {
+                while let Poll::Ready(arrival) = world.poll_arrival(life, cx) {
+                    arrivals.push_back(arrival);
+                }
+            });
         }
         while let Some(arrival) = this.arrivals.pop_front() {
             this.member.arrive(arrival);

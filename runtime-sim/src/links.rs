@@ -1,14 +1,19 @@
 //! Links between members: latency, loss, repetition, and cuts in one direction. A cut also loses messages in flight.
-use crate::chance::{Latency, Rng};
+use crate::{
+    chance::{Latency, Rng},
+    net::Packet,
+};
 use detcd_proto::raftpb::Message;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 /// One direction of a link.
 #[derive(Clone, Debug)]
 pub struct Link {
     /// The number of faults that cut it.
     pub cuts: u32,
+    /// The cut rejects new connections. Otherwise it is silent.
+    pub(crate) rejects: bool,
     pub latency: Latency,
     pub loss_permille: u64,
     pub repeat_permille: u64,
@@ -22,13 +27,15 @@ pub struct Link {
     /// The number of faults that clog it. A clogged link holds messages back.
     clogs: u32,
     held: Vec<Frame>,
+    pub(crate) held_packets: Vec<Packet>,
     /// Additional latency.
     pub slowness_ns: u64,
-    /// Maximum number of messages in flight. More are lost, as in a full socket buffer.
+    /// Maximum number of chunks in flight on a stream. The transport's queue takes the rest.
     pub window: u32,
     /// A stream breaks after exactly this many bytes of its content.
     pub stream_bytes_max: u64,
-    under_way: u32,
+    /// The number of messages that the transport was given and has not delivered, by checksum.
+    pub(crate) undelivered: BTreeMap<u64, u32>,
     /// Copies of delivered messages, to be delivered again.
     echo: Option<Vec<Frame>>,
 }
@@ -40,7 +47,7 @@ const ECHO_MAX: usize = 64;
 /// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
-    /// The hash of its encoding.
+    /// The checksum of the message.
     pub sum: u64,
     pub message: Box<Message>,
 }
@@ -85,12 +92,18 @@ impl Link {
         self.echo.take().unwrap_or_default()
     }
 
-    pub(crate) fn arrived(&mut self) {
-        self.under_way = self.under_way.saturating_sub(1);
+    pub(crate) fn delay_min(&self) -> u64 {
+        self.latency.floor_ns + self.slowness_ns
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        self.under_way < self.window
+    /// Draws when something that is sent now arrives.
+    pub(crate) fn arrival(&mut self, now: u64, rng: &mut Rng) -> u64 {
+        let at = now + self.latency.draw(rng) + self.slowness_ns;
+        if !self.in_order {
+            return at;
+        }
+        self.last_arrival = at.max(self.last_arrival + 1);
+        self.last_arrival
     }
 }
 
@@ -133,13 +146,11 @@ pub struct Links {
     fine: Weather,
 }
 
-/// When the copies of a message arrive; `None` for a lost one.
-pub type Arrivals = [Option<u64>; 2];
-
 impl Links {
     pub fn new(n: usize, fine: Weather) -> Links {
         let link = Link {
             cuts: 0,
+            rejects: false,
             latency: fine.latency,
             loss_permille: fine.loss_permille,
             repeat_permille: fine.repeat_permille,
@@ -149,10 +160,11 @@ impl Links {
             last_arrival: 0,
             clogs: 0,
             held: Vec::new(),
+            held_packets: Vec::new(),
             slowness_ns: 0,
             window: u32::MAX,
             stream_bytes_max: u64::MAX,
-            under_way: 0,
+            undelivered: BTreeMap::new(),
             echo: None,
         };
         Links { n, links: vec![link; n * n], fine }
@@ -178,6 +190,7 @@ impl Links {
     pub fn mend(&mut self, from: usize, to: usize) {
         let link = self.of_mut(from, to);
         link.cuts = link.cuts.saturating_sub(1);
+        link.rejects &= link.cuts > 0;
     }
 
     pub fn set_weather(&mut self, weather: Weather) {
@@ -192,7 +205,7 @@ impl Links {
     /// Restores every link except permanent cuts. Messages that are held back stay until their link is unclogged.
     pub fn heal(&mut self) {
         for link in &mut self.links {
-            link.cuts = 0;
+            (link.cuts, link.rejects) = (0, false);
             link.stray = None;
             link.clogs = link.clogs.min(1);
             link.slowness_ns = 0;
@@ -207,24 +220,10 @@ impl Links {
         self.fine
     }
 
-    /// Draws when a message arrives, if it does. `may_repeat`: it can be delivered twice.
-    pub fn send(&mut self, now: u64, from: usize, to: usize, may_repeat: bool, rng: &mut Rng) -> Arrivals {
-        let link = self.of_mut(from, to);
-        let mut arrivals = [None, None];
-        if link.cuts > 0 || link.severed || rng.permille(link.loss_permille) {
-            return arrivals;
-        }
-        let copies = 1 + usize::from(rng.permille(link.repeat_permille) && may_repeat);
-        for arrival in arrivals.iter_mut().take(copies) {
-            let mut at = now + link.latency.draw(rng) + link.slowness_ns;
-            if link.in_order {
-                at = at.max(link.last_arrival + 1);
-                link.last_arrival = at;
-            }
-            link.under_way += 1;
-            *arrival = Some(at);
-        }
-        arrivals
+    /// Draws when a packet that is not retransmitted arrives, if it does.
+    pub fn send(&mut self, now: u64, from: usize, to: usize, rng: &mut Rng) -> Option<u64> {
+        let is_lost = self.is_cut(from, to) || rng.permille(self.of(from, to).loss_permille);
+        (!is_lost).then(|| self.of_mut(from, to).arrival(now, rng))
     }
 }
 
@@ -243,16 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_link_loses_repeats_and_reorders() {
+    fn a_bad_link_loses_and_reorders() {
         let mut rng = Rng::new(3, Concern::Links);
         let mut links = Links::new(3, storm());
-        let sent: Vec<Arrivals> = (0..2000).map(|i| links.send(i * 10_000, 0, 1, true, &mut rng)).collect();
-        let lost = sent.iter().filter(|arrivals| arrivals[0].is_none()).count();
-        let repeated = sent.iter().filter(|arrivals| arrivals[1].is_some()).count();
+        let sent: Vec<Option<u64>> = (0..2000).map(|i| links.send(i * 10_000, 0, 1, &mut rng)).collect();
+        let lost = sent.iter().filter(|arrival| arrival.is_none()).count();
         let overtakes =
-            sent.windows(2).filter(|w| matches!((w[0][0], w[1][0]), (Some(a), Some(b)) if b < a)).count();
+            sent.windows(2).filter(|w| matches!((w[0], w[1]), (Some(a), Some(b)) if b < a)).count();
         assert!((300..500).contains(&lost), "{lost}");
-        assert!((230..430).contains(&repeated), "{repeated}");
         assert!(overtakes > 100, "{overtakes}");
     }
 
@@ -262,7 +259,7 @@ mod tests {
         let mut links = Links::new(2, Weather { in_order: true, ..storm() });
         let mut last = 0;
         for i in 0..2000 {
-            for at in links.send(i * 1_000, 0, 1, true, &mut rng).into_iter().flatten() {
+            if let Some(at) = links.send(i * 1_000, 0, 1, &mut rng) {
                 assert!(at > last);
                 last = at;
             }
@@ -276,14 +273,14 @@ mod tests {
         links.cut(0, 1);
         links.cut(0, 1);
         links.mend(0, 1);
-        assert_eq!(links.send(0, 0, 1, true, &mut rng), [None, None]);
-        assert!(links.send(0, 1, 0, true, &mut rng)[0].is_some());
-        assert!(links.send(0, 0, 2, true, &mut rng)[0].is_some());
+        assert_eq!(links.send(0, 0, 1, &mut rng), None);
+        assert!(links.send(0, 1, 0, &mut rng).is_some());
+        assert!(links.send(0, 0, 2, &mut rng).is_some());
         links.mend(0, 1);
-        assert!(links.send(0, 0, 1, true, &mut rng)[0].is_some());
+        assert!(links.send(0, 0, 1, &mut rng).is_some());
         links.set_weather(storm());
         links.cut(1, 0);
         links.heal();
-        assert!((0..100).all(|i| links.send(i, 1, 0, true, &mut rng)[0].is_some()));
+        assert!((0..100).all(|i| links.send(i, 1, 0, &mut rng).is_some()));
     }
 }

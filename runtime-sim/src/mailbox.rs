@@ -1,11 +1,8 @@
-//! Messages or streams that have arrived at a member and wait to be read.
+//! Packets or streams that have arrived at a member and wait to be read.
 use std::{
     collections::VecDeque,
     task::{Context, Poll, Waker},
 };
-
-/// A full mailbox drops what arrives, as a full socket does.
-const LEN_MAX: usize = 4096;
 
 pub(crate) struct Mailbox<T> {
     queue: VecDeque<T>,
@@ -21,18 +18,21 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// False if it is full.
-    pub fn push(&mut self, item: T) -> bool {
-        if self.queue.len() >= LEN_MAX {
-            return false;
-        }
+    pub fn push(&mut self, item: T) {
         self.queue.push_back(item);
+        self.wake();
+    }
+
+    pub fn pop(&mut self) -> Option<T> {
+        self.queue.pop_front()
+    }
+
+    pub fn wake(&mut self) {
         if std::mem::take(&mut self.is_awaited)
             && let Some(reader) = &self.reader
         {
             reader.wake_by_ref();
         }
-        true
     }
 
     pub fn poll_next(&mut self, cx: &Context<'_>) -> Poll<T> {
@@ -45,16 +45,9 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Whether `take_all` would do anything.
+    /// Whether the reader has to poll.
     pub fn has_news(&self) -> bool {
         !self.queue.is_empty() || !self.is_awaited
-    }
-
-    /// Exchanges the queue for an empty one, and wakes the task for what comes later.
-    pub fn take_all(&mut self, waker: &Waker, empty: &mut VecDeque<T>) {
-        debug_assert!(empty.is_empty());
-        std::mem::swap(&mut self.queue, empty);
-        self.await_news(waker);
     }
 
     fn await_news(&mut self, waker: &Waker) {

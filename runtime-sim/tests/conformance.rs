@@ -15,7 +15,13 @@ const STORM: Weather = Weather {
 };
 
 fn member(id: MemberId) -> Member {
-    Member { id, name: String::new(), peer_urls: vec![], client_urls: vec![], is_learner: false }
+    Member {
+        id,
+        name: String::new(),
+        peer_urls: vec![format!("http://{id}")],
+        client_urls: vec![],
+        is_learner: false,
+    }
 }
 
 /// Members that have booted and have no peers yet.

@@ -27,7 +27,13 @@ fn handle(seed: u64, weather: Weather, keep: Keep) -> WorldHandle {
 }
 
 fn peer(id: MemberId) -> Member {
-    Member { id, name: String::new(), peer_urls: vec![], client_urls: vec![], is_learner: false }
+    Member {
+        id,
+        name: String::new(),
+        peer_urls: vec![format!("http://{id}")],
+        client_urls: vec![],
+        is_learner: false,
+    }
 }
 
 /// Writes a numbered record every millisecond, syncs every other one, sends it to its peers, and logs what it receives.
@@ -385,23 +391,30 @@ fn overheard_messages_are_delivered_again_at_once() {
 }
 
 #[test]
-fn a_link_with_a_full_window_loses_messages() {
+fn a_full_window_fills_the_queue_of_the_transport_until_it_is_healed() {
     heard(async |handle, _| {
         handle.enter(|world| {
+            world.link_settings.stream_queue = 4;
+            world.crash(0);
+            world.start(0);
             world.links.of_mut(0, 1).window = 1;
-            world.links.of_mut(0, 1).slowness_ns = 5_000_000;
+            world.links.of_mut(0, 1).slowness_ns = 50_000_000;
         });
-        handle.sleep(50_000_000).await;
+        handle.sleep(7_000_000_000).await;
         handle.enter(|world| {
             let lost = world.counts()["net: buffer full"];
             assert!(lost >= 12, "a few come through: {lost}");
             world.cut_half_open(0, 1);
+            assert_eq!(world.broken_link(), None, "a link that is cut needs no streams");
             world.heal_links();
         });
-        handle.sleep(50_000_000).await;
+        handle.sleep(500_000_000).await;
         let full = handle.enter(|world| world.counts()["net: buffer full"]);
         handle.sleep(20_000_000).await;
-        assert_eq!(handle.enter(|world| world.counts()["net: buffer full"]), full, "healed");
+        handle.enter(|world| {
+            assert_eq!(world.counts()["net: buffer full"], full, "healed");
+            assert_eq!((world.broken_link(), world.violations()), (None, &[][..]));
+        });
     });
 }
 

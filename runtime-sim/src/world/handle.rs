@@ -11,7 +11,7 @@ use crate::{
     transcript::Transcript,
 };
 use detcd_core::meter::{self, Work};
-use detcd_driver::Fault;
+use detcd_driver::{Fault, transport};
 use std::{
     any::Any,
     future::Future,
@@ -49,7 +49,8 @@ impl WorldHandle {
             has_deferred: has_deferred.clone(),
             links: Links::new(n, setup.weather),
             link_rng: Rng::new(seed, Concern::Links),
-            encoded: Vec::new(),
+            link_settings: transport::Settings::default(),
+            keeps_half_open: false,
             delay_ns: None,
             hanging: Vec::new(),
             disk_rng: Rng::new(seed, Concern::Disk),
@@ -229,7 +230,7 @@ impl WorldHandle {
                 if let Some(life) = machine.life.take() {
                     life.alive.store(false, Ordering::Relaxed);
                 }
-                left.push(Box::new(std::mem::take(&mut machine.inbox)));
+                left.push(Box::new(std::mem::take(&mut machine.endpoint.packets)));
                 left.push(Box::new(std::mem::take(&mut machine.threads)));
                 left.push(Box::new(machine.serve.take()));
                 left.push(Box::new(machine.stop.take()));

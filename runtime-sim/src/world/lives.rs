@@ -1,10 +1,10 @@
-//! Lives of members: how their processes start, pause and die, and which peers they know meanwhile.
+//! Lives of members: how their processes start, pause and die.
 use super::{Deferred, Life, Serve, Slot, Stop, Task, TransferLeadership, World};
 use crate::{
     clock::RunningClock,
     event::{Event, WorldEvent},
     fuse::{Effect, Fuse},
-    mailbox::Mailbox,
+    net::Endpoint,
 };
 use detcd_core::{MemberId, Moment, store::CHANGED_VALUE};
 use std::{
@@ -229,7 +229,7 @@ impl World {
         self.budget -= 1;
         life.show(self.clock_of(life.member).read(self.now()));
         life.clock_reads.store(0, Ordering::Relaxed);
-        life.has_mail.store(self.members[life.member].inbox.has_news(), Ordering::Relaxed);
+        life.has_mail.store(self.members[life.member].endpoint.packets.has_news(), Ordering::Relaxed);
         true
     }
 
@@ -243,16 +243,12 @@ impl World {
         machine.lives += 1;
         machine.paused = false;
         machine.is_stopping = false;
-        machine.inbox = Mailbox::default();
         let unread = std::mem::take(&mut machine.streams);
-        machine.peers.clear();
-        machine.configured_peers.clear();
-        machine.former_peers.clear();
-        machine.removed.clear();
         let number = machine.lives;
         let life = Arc::new(Life::new(member, number, machine.record_ns.is_some()));
         machine.life = Some(life.clone());
         self.defer(Deferred::Drop(Box::new(unread)));
+        self.replace_endpoint(member);
         self.reset_threads(member);
         self.record(&Event::Boot { member, life: number });
         self.observe(&WorldEvent::Booting { member });
@@ -271,8 +267,13 @@ impl World {
         life.rest();
         self.record(&Event::Died { member, power });
         self.defer(Deferred::Kill(life));
-        self.peer_died(member);
+        self.close_endpoint(member);
         true
+    }
+
+    pub(crate) fn replace_endpoint(&mut self, member: Slot) -> Endpoint {
+        let machine = &mut self.members[member];
+        std::mem::replace(&mut machine.endpoint, Endpoint::new(machine.id, self.link_settings))
     }
 
     pub(crate) fn set_serve(&mut self, life: &Life, serve: Serve) {
@@ -296,56 +297,6 @@ impl World {
     pub(crate) fn server_of(&self, member: Slot) -> Option<(Serve, Arc<Life>)> {
         let machine = &self.members[member];
         Some((machine.serve.clone()?, machine.life.clone()?))
-    }
-
-    pub(crate) fn peers_of(&self, member: Slot) -> &[Slot] {
-        &self.members[member].peers
-    }
-
-    /// Takes a member's new configuration. Returns its peers: those that are configured, and those that became peers by
-    /// sending messages and were not removed.
-    pub(crate) fn configure_peers(
-        &mut self,
-        member: Slot,
-        configured: Vec<MemberId>,
-        removed: &[MemberId],
-    ) -> Vec<Slot> {
-        let mut peers: Vec<Slot> = Vec::new();
-        for slot in configured.iter().filter_map(|&id| self.slot_of(id)) {
-            if slot != member && !peers.contains(&slot) {
-                peers.push(slot);
-            }
-        }
-        let machine = &mut self.members[member];
-        machine.removed = removed.to_vec();
-        machine.former_peers.retain(|id| !configured.contains(id));
-        let before = std::mem::replace(&mut machine.configured_peers, configured.clone());
-        machine.former_peers.extend(before.into_iter().filter(|id| !configured.contains(id)));
-        for slot in machine.peers.clone() {
-            if !peers.contains(&slot) && !self.was_peer(member, slot) {
-                peers.push(slot);
-            }
-        }
-        peers
-    }
-
-    /// Whether the member in `slot` was a peer of `member` and no longer is.
-    fn was_peer(&self, member: Slot, slot: Slot) -> bool {
-        let (machine, id) = (&self.members[member], self.members[slot].id);
-        machine.former_peers.contains(&id) || machine.removed.contains(&id)
-    }
-
-    /// Whether `member` knows that this one was removed from the cluster.
-    pub(crate) fn is_removed_for(&self, member: Slot, id: MemberId) -> bool {
-        self.members[member].removed.contains(&id)
-    }
-
-    pub(crate) fn may_become_peer(&self, member: Slot, stranger: Slot) -> bool {
-        !self.members[member].peers.contains(&stranger) && !self.was_peer(member, stranger)
-    }
-
-    pub(crate) fn set_peers_of(&mut self, member: Slot, peers: Vec<Slot>) -> Vec<Slot> {
-        std::mem::replace(&mut self.members[member].peers, peers)
     }
 
     pub fn clock_of(&self, member: Slot) -> &RunningClock {
@@ -412,6 +363,12 @@ impl World {
     /// Sets the peer URL of a machine.
     pub fn set_address(&mut self, member: Slot, address: String) {
         self.members[member].address = address;
+    }
+
+    /// A machine is reached by its member's ID. Only a URL that extends the machine's address is a wrong port.
+    pub(crate) fn listens_at(&self, member: Slot, url: &str) -> bool {
+        let address = &self.members[member].address;
+        address.is_empty() || url.strip_prefix(address).is_none_or(str::is_empty)
     }
 
     /// Learns from a member's configuration which member is to run at an address.

@@ -22,12 +22,13 @@ use crate::{
     fuse::Fuse,
     links::{Links, Weather},
     mailbox::Mailbox,
+    net::Endpoint,
     timers::{Key, Timer, Timers},
     transcript::{Digest, Keep, Recorded, Transcript},
 };
 use detcd_core::MemberId;
 use detcd_driver::{
-    Archiving, Arrival, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, pipe::PipeIn, recorder::Recording,
+    Archiving, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, pipe::PipeIn, recorder::Recording, transport,
 };
 use observers::Observers;
 use std::{
@@ -82,7 +83,7 @@ pub(crate) struct Life {
     clock_reads: AtomicU64,
     /// The number of times that the clock was set.
     clock_changes: AtomicU64,
-    /// Whether the inbox had news when the running task was polled.
+    /// Whether the endpoint had news when the running task was polled.
     has_mail: AtomicBool,
     /// Whether work is counted and costs time.
     is_metered: bool,
@@ -110,15 +111,8 @@ pub(crate) struct Machine {
     record_ns: Option<u64>,
     threads: Threads,
     pub(crate) disk: DiskContents,
-    pub(crate) inbox: Mailbox<Arrival>,
+    pub(crate) endpoint: Endpoint,
     pub(crate) streams: Mailbox<Inbound>,
-    peers: Vec<Slot>,
-    /// The peers that the member's configuration names. Others became peers by sending messages.
-    configured_peers: Vec<MemberId>,
-    /// Peers that the configuration named earlier.
-    former_peers: Vec<MemberId>,
-    /// Members that this one knows to be removed from the cluster.
-    removed: Vec<MemberId>,
     serve: Option<Serve>,
     stop: Option<Stop>,
     transfer_leadership: Option<TransferLeadership>,
@@ -142,12 +136,8 @@ impl Machine {
             record_ns: None,
             threads: Threads::default(),
             disk: DiskContents::default(),
-            inbox: Mailbox::default(),
+            endpoint: Endpoint::new(id, transport::Settings::default()),
             streams: Mailbox::default(),
-            peers: Vec::new(),
-            configured_peers: Vec::new(),
-            former_peers: Vec::new(),
-            removed: Vec::new(),
             serve: None,
             stop: None,
             transfer_leadership: None,
@@ -190,8 +180,10 @@ pub struct World {
     has_deferred: Arc<AtomicBool>,
     pub links: Links,
     pub(crate) link_rng: Rng,
-    /// The last message that was sent, encoded.
-    pub(crate) encoded: Vec<u8>,
+    /// For members that start from now on.
+    pub link_settings: transport::Settings,
+    /// When a cut ends, some streams that have lost bytes stay open until the transport's timeouts end them.
+    pub keeps_half_open: bool,
     /// Set by an observer of a delivery, to delay the message.
     pub(crate) delay_ns: Option<u64>,
     /// The writing ends of streams whose readers must not notice that the connection is lost.

@@ -1,6 +1,6 @@
 //! Receives snapshots from other members. The body of `POST /raft/snapshot` is the length of a message (eight bytes,
 //! big-endian), the message, and the database. `POST /raft/snapshot/from/<byte>-<digest>` resumes at that byte.
-use super::{links::Net, peer::Peer};
+use super::links::Net;
 use crate::{
     answer::{self, Answer, json, text},
     read_to_end::ReadToEnd,
@@ -9,6 +9,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_driver::{
     Inbound,
+    meters::LinkMeters,
     pipe::{Broken, PipeIn, ack, pipe},
 };
 use detcd_proto::{Message as _, raftpb};
@@ -52,13 +53,13 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
         *error.status_mut() = StatusCode::FORBIDDEN;
         return error;
     }
-    let peer = net.peer(MemberId(message.from));
+    let meters = net.meters(MemberId(message.from));
     let (sender, driver_body) = pipe(CHUNKS_MAX);
     let (ack, outcome) = ack();
     if !net.deliver_snapshot(Inbound { message, skipped, body: driver_body, ack }) {
         return text(StatusCode::INTERNAL_SERVER_ERROR, "too many snapshots are being received");
     }
-    let result = match forward(&mut body, sender, peer.as_deref()).await {
+    let result = match forward(&mut body, sender, meters.as_deref()).await {
         Ok(()) => outcome.recv().await,
         Err(Stopped::ByPeer(why)) => Err(format!("failed to save KV snapshot ({why})")),
         // The driver stopped reading; its outcome has the reason.
@@ -129,10 +130,10 @@ async fn read_message(body: &mut Reader) -> Result<raftpb::Message, String> {
     raftpb::Message::decode(bytes).map_err(|error| error.to_string())
 }
 
-async fn forward(body: &mut Reader, sender: PipeIn, peer: Option<&Peer>) -> Result<(), Stopped> {
+async fn forward(body: &mut Reader, sender: PipeIn, meters: Option<&LinkMeters>) -> Result<(), Stopped> {
     while let Some(chunk) = body.next().await.map_err(Stopped::ByPeer)? {
-        if let Some(peer) = peer {
-            peer.meters.received_bytes.add(chunk.len() as u64);
+        if let Some(meters) = meters {
+            meters.received_bytes.add(chunk.len() as u64);
         }
         sender.push(chunk).await.map_err(|Broken| Stopped::ByDriver)?;
     }

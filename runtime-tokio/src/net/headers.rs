@@ -3,6 +3,7 @@ use detcd_core::{
     ClusterId, MemberId,
     version::{CLUSTER_MIN, SERVER, Version},
 };
+use detcd_driver::transport::Sender;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 pub const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
@@ -61,12 +62,12 @@ impl Identity {
 const URLS_BYTES_MAX: usize = 4096;
 
 /// The sender's ID and peer URLs.
-pub fn sender(headers: &HeaderMap) -> Option<(MemberId, Vec<String>)> {
+pub fn sender(headers: &HeaderMap) -> Option<Sender> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let id = u64::from_str_radix(text(SERVER_FROM)?, 16).ok()?;
     let urls = text(PEER_URLS).filter(|urls| urls.len() <= URLS_BYTES_MAX).unwrap_or_default();
     let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
-    Some((MemberId(id), urls.map(str::to_string).collect()))
+    Some(Sender { id: MemberId(id), urls: urls.map(str::to_string).collect() })
 }
 
 fn major_minor(version: &str) -> Option<(u32, u32)> {

@@ -1,141 +1,118 @@
-//! All links of this member, and the driver's view of them.
+//! The driver's [`Net`](detcd_driver::Net): its [`Transport`] on HTTP connections, and calls and snapshots beside it.
 use super::{
-    client::{AbortOnDrop, Dialer},
-    dial,
-    frame::Stream,
+    call,
+    client::{AbortOnDrop, Connection, ConnectionError, Dialer},
     headers::Identity,
-    local::Local,
-    peer::{LinkMeters, Peer},
     placement::Threads,
-    post, probe, upload,
+    upload,
+    wire::HttpWire,
 };
-use detcd_core::{Member, MemberId, checkpoint::Beginning};
-use detcd_driver::{Arrival, CallFailed, Inbound, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut};
+use detcd_core::{Member, MemberId, Span, checkpoint::Beginning};
+use detcd_driver::{
+    Arrival, CallFailed, Inbound, PeerAnswer, PeerCall, StreamFailed,
+    meters::LinkMeters,
+    pipe::PipeOut,
+    transport::{Settings, Transport},
+};
 use detcd_proto::raftpb;
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    future::poll_fn,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Notify, mpsc};
 
-/// Messages queued for the driver.
-const MESSAGES_MAX: usize = 4096;
 /// Snapshot streams queued for the driver.
 const SNAPSHOTS_MAX: usize = 8;
-/// Maximum number of peers learned from incoming connections.
-const LEARNED_MAX: usize = 64;
 
 /// The links to all peers. Cheap to clone; `shutdown` closes them.
 #[derive(Clone)]
-pub struct Net(Arc<Shared>);
+pub struct Net(pub(super) Arc<Shared>);
 
-struct Shared {
-    local: Arc<Local>,
-    peers: RwLock<Peers>,
-    arrivals: Mutex<(mpsc::Receiver<Arrival>, mpsc::UnboundedReceiver<Arrival>)>,
+pub(super) struct Shared {
+    identity: Identity,
+    dialer: Dialer,
+    pub threads: Threads,
+    transport: Mutex<Transport<HttpWire>>,
+    /// The queue of arrivals is no longer full.
+    pub has_room: Notify,
     snapshots: mpsc::Sender<Inbound>,
-    arrived_snapshots: Mutex<mpsc::Receiver<Inbound>>,
-}
-
-#[derive(Default)]
-struct Peers {
-    open: BTreeMap<MemberId, Arc<Peer>>,
-    /// The members named by the last `set_peers`. The other open peers were learned from incoming connections.
-    named: BTreeSet<MemberId>,
-    /// The members named by an earlier `set_peers`, but not by the last.
-    dropped: BTreeSet<MemberId>,
-    removed: BTreeSet<MemberId>,
-}
-
-impl Peers {
-    fn can_learn(&self, id: MemberId) -> bool {
-        let learned = self.open.len().saturating_sub(self.named.len());
-        learned < LEARNED_MAX
-            && !self.open.contains_key(&id)
-            && !self.dropped.contains(&id)
-            && !self.removed.contains(&id)
-    }
-}
-
-/// Starts the tasks of a peer; [`Peer::close`] ends them.
-fn open(local: &Arc<Local>, id: MemberId, urls: Vec<String>) -> Arc<Peer> {
-    let (peer, posts) = Peer::new(id, urls);
-    let mut tasks = Vec::new();
-    for stream in [Stream::Append, Stream::Message] {
-        tasks.push(local.spawn(dial::keep_stream(local.clone(), peer.clone(), stream)));
-    }
-    tasks.push(local.spawn(probe::probe(local.clone(), peer.clone())));
-    tasks.extend(post::workers(local, &peer, posts));
-    peer.set_tasks(tasks);
-    peer
+    arrived_snapshots: tokio::sync::Mutex<mpsc::Receiver<Inbound>>,
 }
 
 impl Net {
     pub fn new(identity: Identity, dialer: impl Into<Dialer>, threads: Threads) -> Net {
         let dialer = dialer.into();
-        let (messages, arrived_messages) = mpsc::channel(MESSAGES_MAX);
-        let (events, arrived_events) = mpsc::unbounded_channel();
+        let span = |timeout: Duration| Span(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+        let settings = Settings {
+            read_timeout: span(dialer.read_timeout),
+            write_timeout: span(dialer.write_timeout),
+            ..Settings::default()
+        };
         let (snapshots, arrived_snapshots) = mpsc::channel(SNAPSHOTS_MAX);
-        Net(Arc::new(Shared {
-            local: Arc::new(Local { identity, dialer, threads, messages, events }),
-            peers: RwLock::default(),
-            arrivals: Mutex::new((arrived_messages, arrived_events)),
+        Net(Arc::new_cyclic(|shared| Shared {
+            transport: Mutex::new(Transport::new(identity.member, settings, HttpWire::new(shared.clone()))),
+            identity,
+            dialer,
+            threads,
+            has_room: Notify::new(),
             snapshots,
-            arrived_snapshots: Mutex::new(arrived_snapshots),
+            arrived_snapshots: arrived_snapshots.into(),
         }))
     }
 
-    /// The counters of each peer, ascending by ID, and whether a stream to it is open.
+    /// The counters of each peer, ascending by ID, and whether a stream from it is open.
     pub fn links(&self) -> Vec<(MemberId, Arc<LinkMeters>, bool)> {
-        let peers = self.read();
-        peers.open.iter().map(|(id, peer)| (*id, peer.meters.clone(), peer.is_linked())).collect()
+        self.transport().links().collect()
     }
 
     pub fn identity(&self) -> &Identity {
-        &self.0.local.identity
+        &self.0.identity
     }
 
     pub fn member(&self) -> MemberId {
-        self.0.local.identity.member
+        self.0.identity.member
     }
 
     pub fn shutdown(&self) {
-        let peers = std::mem::take(&mut self.write().open);
-        for peer in peers.into_values() {
-            peer.close(&self.0.local);
-        }
+        self.transport().shutdown();
     }
 
-    /// A connection without data for this long is closed.
+    pub(super) fn transport(&self) -> MutexGuard<'_, Transport<HttpWire>> {
+        self.0.transport.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn dialer(&self) -> &Dialer {
+        &self.0.dialer
+    }
+
+    /// Opens a connection for a stream, a post or a probe.
+    pub(super) async fn connect(&self, url: &str) -> Result<Connection, ConnectionError> {
+        Connection::open(url, self.dialer()).await
+    }
+
+    /// A request without a response for this long fails.
     pub(super) fn read_timeout(&self) -> Duration {
-        self.0.local.dialer.read_timeout
+        self.0.dialer.read_timeout
     }
 
-    pub(super) fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
-        self.read().open.get(&id).cloned()
+    pub(super) fn url(&self, peer: MemberId) -> Option<String> {
+        self.transport().url(peer).map(str::to_owned)
     }
 
-    pub(super) fn is_removed(&self, id: MemberId) -> bool {
-        self.read().removed.contains(&id)
+    pub(super) fn meters(&self, peer: MemberId) -> Option<Arc<LinkMeters>> {
+        self.transport().links().find_map(|(id, meters, _)| (id == peer).then_some(meters))
     }
 
-    /// Adds an unknown member that sent a request. A new member can get messages from a leader that its own log does not
-    /// contain yet, and has to answer them.
-    pub(super) fn learn(&self, id: MemberId, urls: &[String]) {
-        if urls.is_empty() || id == self.member() || self.peer(id).is_some() {
-            return;
+    /// Waits while the driver's queue is full. The sender's queue then fills, and drops messages.
+    pub(super) async fn room(&self) {
+        while self.transport().wire().is_full() {
+            // Created before the second check, so that it cannot miss the notification.
+            let has_room = self.0.has_room.notified();
+            if self.transport().wire().is_full() {
+                has_room.await;
+            }
         }
-        let mut peers = self.write();
-        if peers.can_learn(id) {
-            tracing::info!("remote-peer-id" = %id, "remote-peer-urls" = ?urls, "added remote peer");
-            peers.open.insert(id, open(&self.0.local, id, urls.to_vec()));
-        }
-    }
-
-    /// Waits while the driver's queue is full.
-    pub(super) async fn deliver(&self, message: raftpb::Message) {
-        self.0.local.deliver(Arrival::Message(Box::new(message))).await;
     }
 
     /// Passes a snapshot stream to the driver; false if too many are waiting.
@@ -143,73 +120,35 @@ impl Net {
         self.0.snapshots.try_send(snapshot).is_ok()
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Peers> {
-        self.0.peers.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Peers> {
-        self.0.peers.write().unwrap_or_else(PoisonError::into_inner)
+    /// Runs a request on a serving thread, since the caller's thread may have no I/O driver. The request ends, and its
+    /// connection closes, if the caller is cancelled.
+    async fn on_serving_thread<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self.0.threads.serving.spawn(request);
+        let _abort = AbortOnDrop(task.abort_handle());
+        task.await.ok()
     }
 }
 
 impl detcd_driver::Net for Net {
     fn set_peers(&self, members: &[Member], removed: &[MemberId]) {
-        let mut closed = Vec::new();
-        {
-            let mut peers = self.write();
-            let others = || members.iter().filter(|member| member.id != self.member());
-            let before = std::mem::replace(&mut peers.named, others().map(|member| member.id).collect());
-            let Peers { open: links, named, dropped, removed: all_removed } = &mut *peers;
-            all_removed.extend(removed);
-            dropped.extend(before);
-            dropped.retain(|id| !named.contains(id));
-            links.retain(|id, peer| {
-                let stays = !dropped.contains(id) && !all_removed.contains(id);
-                if !stays {
-                    closed.push(peer.clone());
-                }
-                stays
-            });
-            for member in others() {
-                match links.get(&member.id) {
-                    Some(peer) => peer.set_urls(&member.peer_urls),
-                    None => {
-                        links.insert(member.id, open(&self.0.local, member.id, member.peer_urls.clone()));
-                    }
-                }
-            }
-        }
-        for peer in closed {
-            peer.close(&self.0.local);
-        }
+        self.transport().set_peers(members, removed);
     }
 
     fn send(&self, message: Box<raftpb::Message>) {
-        if let Some(peer) = self.peer(MemberId(message.to)) {
-            peer.send(&self.0.local, *message);
-        }
+        self.transport().send(message);
     }
 
     async fn recv(&self) -> Arrival {
-        let mut arrivals = self.0.arrivals.lock().await;
-        let (messages, events) = &mut *arrivals;
-        tokio::select! {
-            biased;
-            Some(event) = events.recv() => event,
-            Some(message) = messages.recv() => message,
-            // Both senders live as long as `self`.
-            else => std::future::pending().await,
-        }
+        poll_fn(|context| self.transport().wire().poll_arrival(context, &self.0.has_room)).await
     }
 
     async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
-        let peer = self.peer(to).ok_or(CallFailed::Unreachable)?;
-        let local = self.0.local.clone();
-        // The caller's thread may have no I/O driver.
-        let answer = self.0.local.threads.serving.spawn(async move { post::call(&local, &peer, call).await });
-        // Closes the connection if the caller is cancelled.
-        let _abort = AbortOnDrop(answer.abort_handle());
-        answer.await.unwrap_or(Err(CallFailed::Unreachable))
+        let net = self.clone();
+        let response = self.on_serving_thread(async move { call::call(&net, to, call).await });
+        response.await.unwrap_or(Err(CallFailed::Unreachable))
     }
 
     async fn stream_to(
@@ -218,13 +157,8 @@ impl detcd_driver::Net for Net {
         skipped: Beginning,
         body: PipeOut,
     ) -> Result<(), StreamFailed> {
-        let peer = self.peer(MemberId(message.to)).ok_or(StreamFailed::Broken)?;
-        let local = self.0.local.clone();
-        let mut sending =
-            self.0.local.threads.serving.spawn(upload::send(local, peer, message, skipped, body));
-        // Ends the transfer if the caller is cancelled.
-        let _abort = AbortOnDrop(sending.abort_handle());
-        (&mut sending).await.unwrap_or(Err(StreamFailed::Broken))
+        let sent = self.on_serving_thread(upload::send(self.clone(), message, skipped, body));
+        sent.await.unwrap_or(Err(StreamFailed::Broken))
     }
 
     async fn next_stream(&self) -> Inbound {

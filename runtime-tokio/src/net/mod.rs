@@ -15,19 +15,17 @@
 //! The two longer snapshot paths are detcd's own: a real etcd answers 404 and gets the whole database. So is
 //! `/leases/batch`: after a 404, each renewal is a `POST /leases`.
 //!
-//! Messages can be lost, repeated or reordered; Raft tolerates all of it.
+//! The driver's [`Transport`](detcd_driver::transport::Transport) decides which connection a message takes, and when to dial.
 mod accept;
+mod call;
 pub mod client;
 mod dial;
 mod download;
-pub mod frame;
 mod hashes;
 pub mod headers;
 mod links;
-mod local;
 mod members;
 mod opening;
-mod peer;
 mod placement;
 mod post;
 mod probe;
@@ -36,6 +34,7 @@ mod renewals;
 mod serve;
 mod upload;
 mod version;
+mod wire;
 
 pub use accept::serve;
 pub use client::{Dialer, TIMEOUT};

@@ -1,217 +1,71 @@
-//! Requests to a peer: `POST /raft` for messages without a stream, and etcd's other paths.
-use super::{
-    client::{Connection, ConnectionError},
-    hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
-    local::Local,
-    members,
-    peer::Peer,
-    renewals,
-    version::VersionJson,
-};
-use crate::{answer, workers};
+//! `POST /raft`: one message to a peer that has no stream from this member.
+use super::{call::PROTOBUF, client::Connection, dial::failure, links::Net};
+use crate::warn_throttled;
 use bytes::Bytes;
-use detcd_core::{ClientError, checkpoint::Sums};
-use detcd_driver::{Arrival, CallFailed, PeerAnswer, PeerCall};
-use detcd_proto::{Message as _, etcdserverpb as pb, leasepb, raftpb::Message};
-use http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use detcd_driver::transport::{ConnectionId, Failure};
+use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use std::{sync::Arc, time::Duration};
-use tokio::{
-    sync::{Mutex, mpsc},
-    task::AbortHandle,
-};
-
-/// Concurrent posts to one peer, as in etcd.
-const WORKERS: usize = 4;
-/// Timeout of a promotion, as of client requests in etcd.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(7);
-/// Timeout of HashKV, which reads the whole keyspace.
-const HASH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum size of a response in bytes.
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-const PROTOBUF: [(HeaderName, HeaderValue); 1] =
-    [(header::CONTENT_TYPE, HeaderValue::from_static("application/protobuf"))];
-
-/// The path for the checksums of a partly received snapshot; `/<term>-<index>` follows.
-pub const PARTIAL_PATH: &str = "/raft/snapshot/draft";
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::time::timeout;
 
 /// etcd's error for a message from a removed member.
 pub const FROM_REMOVED: &str = "cannot process message from removed member";
-/// etcd's errors for a promotion.
-pub const NOT_LEARNER: &str = "membership: can only promote a learner member";
-pub const NOT_READY: &str = ClientError::LearnerNotReady.text();
+/// Maximum size of a response in bytes.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-pub fn workers(local: &Arc<Local>, peer: &Arc<Peer>, posts: mpsc::Receiver<Message>) -> Vec<AbortHandle> {
-    let posts = Arc::new(Mutex::new(posts));
-    (0..WORKERS).map(|_| local.spawn(post_messages(local.clone(), peer.clone(), posts.clone()))).collect()
-}
+/// The connections of finished posts to one peer, with their URLs. There are never more than posts were in flight.
+#[derive(Default)]
+pub struct KeptConnections(Mutex<Vec<(Connection, String)>>);
 
-async fn post_messages(local: Arc<Local>, peer: Arc<Peer>, posts: Arc<Mutex<mpsc::Receiver<Message>>>) {
-    let mut kept = None;
-    loop {
-        let Some(message) = posts.lock().await.recv().await else { return };
-        if post(&local, &peer, &mut kept, message).await.is_none() {
-            peer.dropped(&local);
-        }
+impl KeptConnections {
+    fn lock(&self) -> MutexGuard<'_, Vec<(Connection, String)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn take(&self, url: &str) -> Option<Connection> {
+        let (mut connection, kept_url) = self.lock().pop()?;
+        (kept_url == url && connection.is_usable().await).then_some(connection)
     }
 }
 
-/// Posts one message. Returns `None` if it may not have arrived.
-async fn post(local: &Local, peer: &Peer, kept: &mut Option<Connection>, message: Message) -> Option<()> {
-    let url = peer.url()?;
-    let usable = match kept.as_mut() {
-        Some(connection) => connection.is_usable().await,
-        None => false,
-    };
-    let mut connection = match kept.take().filter(|_| usable) {
+pub async fn post(net: Net, id: ConnectionId, url: String, body: Bytes, kept: Arc<KeptConnections>) {
+    match request(&net, id, &url, body, &kept).await {
+        Ok(connection) => {
+            kept.lock().push((connection, url));
+            net.transport().posted(id);
+        }
+        Err(failure) => net.transport().failed(id, &failure),
+    }
+}
+
+async fn request(
+    net: &Net,
+    id: ConnectionId,
+    url: &str,
+    body: Bytes,
+    kept: &KeptConnections,
+) -> Result<Connection, Failure> {
+    let mut connection = match kept.take(url).await {
         Some(connection) => connection,
-        None => match Connection::open(&url, &local.dialer).await {
-            Ok(connection) => connection,
-            Err(_) => {
-                peer.try_another_url(&url);
-                return None;
-            }
-        },
+        None => net.connect(url).await.map_err(failure)?,
     };
-    let body = Bytes::from(message.encode_to_vec());
-    let bytes = body.len() as u64;
-    let answer = connection
-        .request(&local.identity, Method::POST, "/raft", &PROTOBUF, body, local.dialer.read_timeout)
+    let response = connection
+        .request(net.identity(), Method::POST, "/raft", &PROTOBUF, body, net.read_timeout())
         .await
-        .ok()?;
-    let status = answer.status();
+        .map_err(failure)?;
+    let status = response.status();
     // The connection is reusable once the response is read.
-    let text = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-    let text = tokio::time::timeout(local.dialer.read_timeout, text).await.ok()?.ok()?.to_bytes();
-    if status != StatusCode::NO_CONTENT {
-        let text = String::from_utf8_lossy(&text);
-        if status == StatusCode::FORBIDDEN && text.contains(FROM_REMOVED) {
-            local.report(Arrival::Expelled(peer.id));
-        }
-        let (status, error) = (status.as_str(), text.trim_end());
-        tracing::warn!("remote-peer-id" = %peer.id, status, error, "the peer rejected a message");
-        return None;
+    let text = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
+    let text = timeout(net.read_timeout(), text).await.map_err(failure)?.map_err(failure)?.to_bytes();
+    if status == StatusCode::NO_CONTENT {
+        return Ok(connection);
     }
-    *kept = Some(connection);
-    peer.meters.sent_bytes.add(bytes);
-    Some(())
-}
-
-/// Sends one request. Lease calls are frequent and can be repeated, so they reuse connections.
-pub async fn call(local: &Local, peer: &Peer, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
-    let url = peer.url().ok_or(CallFailed::Unreachable)?;
-    let lost = |_: ConnectionError| CallFailed::Unreachable;
-    // A promotion returns once it is applied; its caller has a timeout of its own.
-    let wait_max = match call {
-        PeerCall::Promote { .. } => PROMOTION_TIMEOUT,
-        PeerCall::HashKv { .. } => HASH_TIMEOUT,
-        _ => local.dialer.read_timeout,
-    };
-    let is_lease = matches!(call, PeerCall::KeepAlive(_) | PeerCall::Renew(_) | PeerCall::TimeToLive(_));
-    let mut kept = None;
-    while is_lease && let Some(mut connection) = peer.idle.take(&url) {
-        if connection.is_usable().await {
-            kept = Some(connection);
-            break;
-        }
-    }
-    let mut connection = match kept {
-        Some(connection) => connection,
-        None => Connection::open(&url, &local.dialer).await.map_err(|_| {
-            peer.try_another_url(&url);
-            CallFailed::Unreachable
-        })?,
-    };
-    let (promotion, partial);
-    let (method, path, body) = match &call {
-        PeerCall::KeepAlive(request) => (Method::POST, "/leases", request.encode_to_vec()),
-        PeerCall::Renew(leases) => (Method::POST, renewals::PATH, renewals::write_leases(leases)),
-        PeerCall::TimeToLive(request) => (Method::POST, "/leases/internal", request.encode_to_vec()),
-        PeerCall::Version => (Method::GET, "/version", Vec::new()),
-        PeerCall::HashKv { revision } => {
-            let request = answer::to_json(&HashKvRequest { revision: *revision });
-            (Method::GET, "/members/hashkv", request.into_bytes())
-        }
-        PeerCall::Members => (Method::GET, "/members", Vec::new()),
-        PeerCall::DowngradeEnabled => (Method::GET, "/downgrade/enabled", Vec::new()),
-        PeerCall::Draft { term, index } => {
-            partial = format!("{PARTIAL_PATH}/{term}-{index}");
-            (Method::GET, partial.as_str(), Vec::new())
-        }
-        PeerCall::Promote { id, .. } => {
-            promotion = format!("/members/promote/{}", id.0);
-            (Method::POST, promotion.as_str(), Vec::new())
-        }
-    };
-    let token = match &call {
-        PeerCall::Promote { token, .. } => {
-            token.as_ref().and_then(|token| HeaderValue::try_from(token.as_str()).ok())
-        }
-        _ => None,
-    };
-    let token = token.map(|token| [(header::AUTHORIZATION, token)]);
-    let extra: &[_] = match &call {
-        PeerCall::KeepAlive(_) | PeerCall::TimeToLive(_) => &PROTOBUF,
-        PeerCall::Renew(_)
-        | PeerCall::Version
-        | PeerCall::HashKv { .. }
-        | PeerCall::Members
-        | PeerCall::DowngradeEnabled
-        | PeerCall::Draft { .. } => &[],
-        PeerCall::Promote { .. } => token.as_ref().map_or(&[], |token| &token[..]),
-    };
-    let answer = connection
-        .request(&local.identity, method, path, extra, Bytes::from(body), wait_max)
-        .await
-        .map_err(lost)?;
-    let status = answer.status();
-    // A lease can have any number of keys.
-    let bytes_max =
-        if matches!(call, PeerCall::TimeToLive(_)) { i32::MAX as usize } else { ANSWER_BYTES_MAX };
-    let body = Limited::new(answer.into_body(), bytes_max).collect();
-    let body = tokio::time::timeout(local.dialer.read_timeout, body).await.ok().and_then(Result::ok);
-    if is_lease && body.is_some() {
-        peer.idle.keep(connection, url);
-    }
-    match status {
-        StatusCode::OK | StatusCode::PRECONDITION_FAILED | StatusCode::BAD_REQUEST => {}
-        StatusCode::NOT_FOUND => return Err(CallFailed::NotFound),
-        StatusCode::REQUEST_TIMEOUT => return Err(CallFailed::TimedOut),
-        _ => return Err(CallFailed::Refused),
-    }
-    let body = body.ok_or(CallFailed::Unreachable)?.to_bytes();
-    if status != StatusCode::OK {
-        let text = String::from_utf8_lossy(&body);
-        return Err(match &call {
-            PeerCall::Promote { .. } if text.contains(NOT_READY) => CallFailed::NotReady,
-            PeerCall::Promote { .. } if text.contains(NOT_LEARNER) => CallFailed::NotLearner,
-            PeerCall::HashKv { .. } if text.contains(COMPACTED) => CallFailed::Compacted,
-            PeerCall::HashKv { .. } if text.contains(REVISION_LOST) => CallFailed::RevisionLost,
-            PeerCall::HashKv { .. } if text.contains(FUTURE_REVISION) => CallFailed::FutureRevision,
-            _ => CallFailed::Refused,
-        });
-    }
-    match call {
-        PeerCall::Promote { .. } => members::read(&body).map(PeerAnswer::Promoted),
-        PeerCall::KeepAlive(_) => pb::LeaseKeepAliveResponse::decode(body).map(PeerAnswer::KeepAlive).ok(),
-        PeerCall::Renew(_) => renewals::read_ttls(&body).map(PeerAnswer::Renewed),
-        PeerCall::TimeToLive(_) => {
-            let decoded = workers::work_on(body.len(), move || leasepb::LeaseInternalResponse::decode(body));
-            decoded.await.map(PeerAnswer::TimeToLive).ok()
-        }
-        PeerCall::Draft { .. } => Sums::decode(&body).map(PeerAnswer::Draft),
-        PeerCall::HashKv { .. } => {
-            serde_json::from_slice::<HashKvJson>(&body).ok().map(|hash| PeerAnswer::HashKv(hash.into()))
-        }
-        PeerCall::Members => members::read(&body).map(PeerAnswer::Members),
-        PeerCall::DowngradeEnabled => std::str::from_utf8(&body)
-            .ok()
-            .and_then(|text| text.trim().parse().ok())
-            .map(PeerAnswer::DowngradeEnabled),
-        PeerCall::Version => serde_json::from_slice::<VersionJson>(&body)
-            .ok()
-            .map(|versions| PeerAnswer::Version(versions.into())),
-    }
-    .ok_or(CallFailed::Refused)
+    let text = String::from_utf8_lossy(&text);
+    let error = text.trim_end();
+    warn_throttled!("remote-peer-id" = %id.peer, status = status.as_str(), error, "the peer rejected a message");
+    Err(if status == StatusCode::FORBIDDEN && error.contains(FROM_REMOVED) {
+        Failure::Removed
+    } else {
+        failure(error)
+    })
 }

@@ -1,7 +1,8 @@
 //! Measures the round-trip time to a peer.
-use super::{client::Connection, local::Local, peer::Peer};
+use super::{client::Connection, links::Net};
 use bytes::Bytes;
-use detcd_core::Span;
+use detcd_core::{MemberId, Span};
+use detcd_driver::meters::LinkMeters;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use std::{
@@ -16,35 +17,40 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const ANSWER_BYTES_MAX: usize = 4096;
 
 /// Probes the peer periodically, forever.
-pub async fn probe(local: Arc<Local>, peer: Arc<Peer>) {
+pub async fn probe(net: Net, peer: MemberId, meters: Arc<LinkMeters>) {
     let mut kept = None;
     loop {
         sleep(INTERVAL).await;
         // Failures are ignored here: the streams report an unreachable peer.
-        kept = measure(&local, &peer, kept).await;
+        kept = measure(&net, peer, &meters, kept).await;
     }
 }
 
-async fn measure(local: &Local, peer: &Peer, kept: Option<Connection>) -> Option<Connection> {
+async fn measure(
+    net: &Net,
+    peer: MemberId,
+    meters: &LinkMeters,
+    kept: Option<Connection>,
+) -> Option<Connection> {
     let usable = match kept {
         Some(mut connection) => connection.is_usable().await.then_some(connection),
         None => None,
     };
     let mut connection = match usable {
         Some(connection) => connection,
-        None => Connection::open(&peer.url()?, &local.dialer).await.ok()?,
+        None => net.connect(&net.url(peer)?).await.ok()?,
     };
-    let silence_max = local.dialer.read_timeout;
+    let silence_max = net.read_timeout();
     let begun = Instant::now();
     let path = "/raft/probing";
     let answer =
-        connection.request(&local.identity, Method::GET, path, &[], Bytes::new(), silence_max).await.ok()?;
+        connection.request(net.identity(), Method::GET, path, &[], Bytes::new(), silence_max).await.ok()?;
     let took = begun.elapsed();
     if answer.status() != StatusCode::OK {
         return None;
     }
     let rest = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
     tokio::time::timeout(silence_max, rest).await.ok()?.ok()?;
-    peer.meters.round_trip.observe(Span(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX)));
+    meters.round_trip.observe(Span(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX)));
     Some(connection)
 }

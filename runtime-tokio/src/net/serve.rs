@@ -1,17 +1,17 @@
 //! The peer port: message streams, posted messages, and etcd's other paths.
 use super::{
+    call::{NOT_LEARNER, NOT_READY, PARTIAL_PATH},
     download,
-    frame::{Encoder, MESSAGE_BYTES_MAX, Stream},
     hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
     headers::{self, RAFT_TO, sender},
     links::Net,
     members,
     opening::Opening,
-    peer::LinkMeters,
     placement::Placement,
-    post::{FROM_REMOVED, NOT_LEARNER, NOT_READY, PARTIAL_PATH},
+    post::FROM_REMOVED,
     renewals, upload,
     version::VersionJson,
+    wire::MessageStream,
 };
 use crate::{
     answer::{self, Answer, json, text},
@@ -21,35 +21,20 @@ use crate::{
     stop::Stopping,
     workers,
 };
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use detcd_core::{ClientError, Member, MemberId, checkpoint::Beginning};
-use detcd_driver::{CallFailed, Node, PeerAnswer, PeerCall, Runtime};
-use detcd_proto::{Message as _, etcdserverpb as pb, leasepb, raftpb};
+use detcd_driver::{
+    CallFailed, Node, PeerAnswer, PeerCall, Runtime,
+    transport::{MESSAGE_BYTES_MAX, Refusal, Sender, Stream},
+};
+use detcd_proto::{Message as _, etcdserverpb as pb, leasepb};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
-use hyper::{
-    body::{Body, Frame},
-    server::conn::http1,
-    service::service_fn,
-};
+use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::{
-    convert::Infallible,
-    future::Future,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
-use tokio::{
-    sync::{Notify, mpsc},
-    time::{Instant, Sleep},
-};
+use std::{convert::Infallible, future::Future, sync::Arc};
+use tokio::sync::Notify;
 
-/// Heartbeat interval of a stream; the reader gives up after three.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5_000 / 3);
-/// Approximate maximum size of one write.
-const CHUNK_BYTES: usize = 64 * 1024;
 /// Maximum size of a request outside Raft, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// Estimates the size of a key list without visiting it.
@@ -123,8 +108,12 @@ async fn answer(
         "/downgrade/enabled" => downgrade_enabled(&front, &request).await,
         _ => match (path.strip_prefix("/raft/stream/"), path.strip_prefix("/members/promote/")) {
             (_, Some(id)) => promote(&front, id, &request).await,
-            (Some(rest), None) => match requested_stream(&net, rest, &request) {
-                Ok((peer, kind)) => return message_stream(&net, peer, kind, cut),
+            (Some(rest), None) => match accept_stream(&net, rest, &request, cut) {
+                Ok(stream) => {
+                    let mut response = Response::new(Either::Right(stream));
+                    net.identity().answer_headers(response.headers_mut());
+                    return response;
+                }
                 Err(error) => *error,
             },
             (None, None) => match path.rsplit_once('/') {
@@ -147,12 +136,12 @@ fn not_get(request: &Request<ReadToEnd>) -> Option<Answer> {
     (request.method() != Method::GET).then(|| answer::method_not_allowed("GET"))
 }
 
-/// Checks a request for a stream.
-fn requested_stream(
+fn accept_stream(
     net: &Net,
     rest: &str,
     request: &Request<ReadToEnd>,
-) -> Result<(MemberId, Stream), Box<Answer>> {
+    cut: Arc<Notify>,
+) -> Result<MessageStream, Box<Answer>> {
     if let Some(error) = not_get(request) {
         return Err(Box::new(error));
     }
@@ -168,79 +157,16 @@ fn requested_stream(
         _ => return not_found("invalid path"),
     };
     let Ok(from) = u64::from_str_radix(from, 16) else { return not_found("invalid from") };
-    if net.is_removed(MemberId(from)) {
-        return Err(Box::new(answer::empty(StatusCode::GONE)));
-    }
-    if let Some((id, urls)) = sender(request.headers())
-        && id.0 == from
-    {
-        net.learn(id, &urls);
-    }
-    if net.peer(MemberId(from)).is_none() {
-        return not_found("error sender not found");
-    }
-    if request.headers().get(RAFT_TO) != Some(&headers::hex(net.member().0)) {
-        return reject(StatusCode::PRECONDITION_FAILED, "to field mismatch");
-    }
-    Ok((MemberId(from), kind))
-}
-
-fn message_stream(net: &Net, peer: MemberId, stream: Stream, cut: Arc<Notify>) -> Response<PeerBody> {
-    let Some(peer) = net.peer(peer) else {
-        return text(StatusCode::NOT_FOUND, "error sender not found").map(Either::Left);
-    };
-    let messages = peer.attach(stream, cut);
-    let body = MessageStream {
-        messages,
-        meters: peer.meters.clone(),
-        encoder: Encoder::new(stream),
-        bytes: BytesMut::new(),
-        heartbeat: Box::pin(tokio::time::sleep(HEARTBEAT_INTERVAL)),
-    };
-    let mut answer = Response::new(Either::Right(body));
-    net.identity().answer_headers(answer.headers_mut());
-    answer
-}
-
-/// A response body that carries this member's messages to the peer.
-pub struct MessageStream {
-    messages: mpsc::Receiver<raftpb::Message>,
-    meters: Arc<LinkMeters>,
-    encoder: Encoder,
-    bytes: BytesMut,
-    heartbeat: Pin<Box<Sleep>>,
-}
-
-impl Body for MessageStream {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let this = &mut *self;
-        // Batches queued messages into one write. One at a time, since each can have a megabyte to copy.
-        while this.bytes.len() < CHUNK_BYTES {
-            match this.messages.poll_recv(context) {
-                Poll::Ready(None) if this.bytes.is_empty() => return Poll::Ready(None),
-                Poll::Ready(None) | Poll::Pending => break,
-                Poll::Ready(Some(message)) => this.encoder.message(&message, &mut this.bytes),
-            }
-        }
-        if this.bytes.is_empty() && this.heartbeat.as_mut().poll(context).is_ready() {
-            this.heartbeat.as_mut().reset(Instant::now() + HEARTBEAT_INTERVAL);
-            this.encoder.heartbeat(&mut this.bytes);
-            // Polls again to register the new deadline.
-            if this.heartbeat.as_mut().poll(context).is_ready() {
-                context.waker().wake_by_ref();
-            }
-        }
-        if this.bytes.is_empty() {
-            return Poll::Pending;
-        }
-        this.meters.sent_bytes.add(this.bytes.len() as u64);
-        Poll::Ready(Some(Ok(Frame::data(this.bytes.split().freeze()))))
+    let id = MemberId(from);
+    let urls = sender(request.headers()).filter(|sender| sender.id == id).map(|sender| sender.urls);
+    let receiver =
+        request.headers().get(RAFT_TO).and_then(|to| u64::from_str_radix(to.to_str().ok()?, 16).ok());
+    let sender = Sender { id, urls: urls.unwrap_or_default() };
+    match MessageStream::accept(net, &sender, MemberId(receiver.unwrap_or_default()), kind, cut) {
+        Ok(stream) => Ok(stream),
+        Err(Refusal::Removed) => Err(Box::new(answer::empty(StatusCode::GONE))),
+        Err(Refusal::UnknownSender | Refusal::Malformed) => not_found("error sender not found"),
+        Err(Refusal::WrongReceiver) => reject(StatusCode::PRECONDITION_FAILED, "to field mismatch"),
     }
 }
 
@@ -257,28 +183,21 @@ async fn post_message(net: &Net, request: Request<ReadToEnd>) -> Answer {
         return text(StatusCode::BAD_REQUEST, "error reading raft message");
     };
     let body = body.to_bytes();
-    let bytes = body.len() as u64;
-    let Ok(message) = raftpb::Message::decode(body) else {
-        return text(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
+    net.room().await;
+    let forbidden = |why| {
+        let mut error = json(format!("{{\"message\":\"{why}\"}}"));
+        *error.status_mut() = StatusCode::FORBIDDEN;
+        error
     };
-    if let Some(peer) = net.peer(MemberId(message.from)) {
-        peer.meters.received_bytes.add(bytes);
+    let accepted = net.transport().accept_post(sender.as_ref(), body);
+    match accepted {
+        Ok(()) => answer::empty(StatusCode::NO_CONTENT),
+        Err(Refusal::Removed) => forbidden(FROM_REMOVED),
+        Err(Refusal::WrongReceiver | Refusal::UnknownSender) => {
+            forbidden("cannot process message to mismatch member")
+        }
+        Err(Refusal::Malformed) => text(StatusCode::BAD_REQUEST, "error unmarshalling raft message"),
     }
-    if net.is_removed(MemberId(message.from)) {
-        let mut error = json(format!("{{\"message\":\"{FROM_REMOVED}\"}}"));
-        *error.status_mut() = StatusCode::FORBIDDEN;
-        return error;
-    }
-    if message.to != net.member().0 {
-        let mut error = json("{\"message\":\"cannot process message to mismatch member\"}".to_string());
-        *error.status_mut() = StatusCode::FORBIDDEN;
-        return error;
-    }
-    if let Some((id, urls)) = sender {
-        net.learn(id, &urls);
-    }
-    net.deliver(message).await;
-    answer::empty(StatusCode::NO_CONTENT)
 }
 
 async fn promote(front: &impl PeerFront, id: &str, request: &Request<ReadToEnd>) -> Answer {

@@ -187,7 +187,7 @@ async fn a_removed_member_is_told_so_and_rejected() {
     let vote = prost::Message::encode_to_vec(&message(MessageType::MsgVote, 2, 1, 1));
     let error = "{\"message\":\"cannot process message from removed member\"}".to_string();
     assert_eq!(response_to(Method::POST, "/raft", &vote).await, (403, error));
-    assert!(nodes[0].net.peer(MemberId(2)).is_none());
+    assert!(!nodes[0].net.transport().is_peer(MemberId(2)));
     nodes.iter().for_each(|node| node.net.shutdown());
 }
 
@@ -202,9 +202,9 @@ async fn an_unknown_sender_becomes_a_peer() {
     assert_eq!(next_message(&one.net).await.from, 2);
     let other = member(3, listen().await.local_addr().unwrap());
     two.net.set_peers(&[other], &[]);
-    assert!(two.net.peer(MemberId(1)).is_some(), "an older member list does not remove it");
+    assert!(two.net.transport().is_peer(MemberId(1)), "an older member list does not remove it");
     two.net.set_peers(&[], &[MemberId(1)]);
-    assert!(two.net.peer(MemberId(1)).is_none());
+    assert!(!two.net.transport().is_peer(MemberId(1)));
     one.net.shutdown();
     two.net.shutdown();
 }

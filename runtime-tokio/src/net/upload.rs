@@ -1,13 +1,13 @@
 //! Sends snapshots; [`super::download`] describes the request.
 use super::{
     client::{AbortOnDrop, ConnectionError},
-    local::Local,
-    peer::Peer,
+    links::Net,
 };
 use bytes::{Bytes, BytesMut};
-use detcd_core::checkpoint::Beginning;
+use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_driver::{
     StreamFailed,
+    meters::LinkMeters,
     pipe::{Broken, PipeOut},
 };
 use detcd_proto::{Message as _, raftpb};
@@ -36,7 +36,7 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 struct Upload {
     head: Option<Bytes>,
     body: PipeOut,
-    peer: Arc<Peer>,
+    meters: Arc<LinkMeters>,
 }
 
 impl Body for Upload {
@@ -53,7 +53,7 @@ impl Body for Upload {
         };
         chunk.map(|chunk| match chunk {
             Ok(Some(chunk)) => {
-                self.peer.meters.sent_bytes.add(chunk.len() as u64);
+                self.meters.sent_bytes.add(chunk.len() as u64);
                 Some(Ok(Frame::data(chunk)))
             }
             Ok(None) => None,
@@ -65,37 +65,37 @@ impl Body for Upload {
 
 /// Sends a snapshot on a new connection.
 pub async fn send(
-    local: Arc<Local>,
-    peer: Arc<Peer>,
+    net: Net,
     message: raftpb::Message,
     skipped: Beginning,
     body: PipeOut,
 ) -> Result<(), StreamFailed> {
-    let url = peer.url().ok_or(StreamFailed::Broken)?;
-    let (stream, route) = local.dialer.dial(&url).await.map_err(|error| {
+    let peer = MemberId(message.to);
+    let (url, meters) = net.url(peer).zip(net.meters(peer)).ok_or(StreamFailed::Broken)?;
+    let (stream, route) = net.dialer().dial(&url).await.map_err(|error| {
         let error = error.to_string();
-        tracing::warn!("remote-peer-id" = %peer.id, url, error, "cannot dial the peer");
-        peer.try_another_url(&url);
+        tracing::warn!("remote-peer-id" = %peer, url, error, "cannot dial the peer");
+        net.transport().avoid_url(peer, &url);
         StreamFailed::Broken
     })?;
     let mut head = BytesMut::new();
     let encoded = message.encode_to_vec();
     head.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
     head.extend_from_slice(&encoded);
-    let mut request = Request::new(Upload { head: Some(head.freeze()), body, peer: peer.clone() });
+    let mut request = Request::new(Upload { head: Some(head.freeze()), body, meters });
     *request.method_mut() = Method::POST;
     let path = match skipped {
         Beginning { bytes: 0, .. } => PATH.to_string(),
         Beginning { bytes, digest } => format!("{PATH_FROM}/{bytes}-{digest:08x}"),
     };
-    *request.headers_mut() = local.identity.headers();
+    *request.headers_mut() = net.identity().headers();
     route.direct(&mut request, &path).map_err(|_| StreamFailed::Broken)?;
     let octet_stream = HeaderValue::from_static("application/octet-stream");
     request.headers_mut().insert(header::CONTENT_TYPE, octet_stream);
 
     let failed = |error: hyper::Error| {
         let error = ConnectionError::from(error).to_string();
-        tracing::warn!("remote-peer-id" = %peer.id, url, error, "failed to send a snapshot to the peer");
+        tracing::warn!("remote-peer-id" = %peer, url, error, "failed to send a snapshot to the peer");
         StreamFailed::Broken
     };
     let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
@@ -106,8 +106,7 @@ pub async fn send(
     if status == StatusCode::NO_CONTENT {
         return Ok(());
     }
-    let text =
-        timeout(local.dialer.read_timeout, Limited::new(answer.into_body(), ERROR_BYTES_MAX).collect()).await;
+    let text = timeout(net.read_timeout(), Limited::new(answer.into_body(), ERROR_BYTES_MAX).collect()).await;
     let text = match text {
         Ok(Ok(text)) => String::from_utf8_lossy(&text.to_bytes()).trim_end().to_string(),
         Ok(Err(_)) | Err(_) => String::new(),

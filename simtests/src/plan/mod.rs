@@ -12,6 +12,7 @@ pub mod faults;
 pub mod heavy;
 pub mod keys;
 mod limits;
+pub mod links;
 pub mod membership;
 pub mod memory;
 pub mod mix;
@@ -119,6 +120,9 @@ pub struct Plan {
     pub heavy: Option<Heavy>,
     #[serde(default)]
     pub epilogue: Option<Epilogue>,
+    /// None: the defaults of the transport.
+    #[serde(default)]
+    pub links: Option<links::TightLinks>,
 }
 
 impl Plan {
@@ -152,6 +156,9 @@ impl Plan {
             return Err("compactions that visit no record never end".to_string());
         }
         self.settings.limits.check()?;
+        if self.links.is_some_and(|links| links.timeout_ms == 0 || links.interval_ms == 0) {
+            return Err("links without a timeout or an interval never rest".to_string());
+        }
         match self.faults.iter().find(|fault| fault.kind.members().iter().any(|&slot| slot >= members)) {
             Some(fault) => Err(format!("there are {members} members, and a fault is: {fault}")),
             None => self.permanent.check(founders, &self.faults),
@@ -167,6 +174,9 @@ impl fmt::Display for Plan {
             writeln!(f, "origin    {}", self.origin)?;
         }
         writeln!(f, "weather   {}", self.weather)?;
+        if let Some(links) = self.links {
+            writeln!(f, "links     {links}")?;
+        }
         writeln!(f, "disk      append {}; sync {}", self.disk.append, self.disk.sync)?;
         writeln!(f, "clients   {} on {} keys: {}", self.clients, self.keys, self.mix)?;
         if !self.idle_clients.is_empty() {

@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 32] = [
+pub const SETTINGS: [Setting; 33] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -92,6 +92,7 @@ pub const SETTINGS: [Setting; 32] = [
     setting("heavy clients", |plan| plan.heavy = None),
     setting("the epilogue", |plan| plan.epilogue = None),
     setting("clients that cancel requests", |plan| plan.client_settings.cancels = false),
+    setting("small queues and short timeouts of links", |plan| plan.links = None),
 ];
 
 /// Everything that can be left out of a plan.

@@ -23,11 +23,14 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 19] = [
+const CHECKS: [Check; 21] = [
+    |run| Box::pin(links_recover(run)),
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
     |run| Box::pin(members_can_change(run)),
     |run| Box::pin(members_converge(run)),
+    // Again, for the members that were still booting.
+    |run| Box::pin(links_recover(run)),
     |run| Box::pin(cluster_keeps_pace(run)),
     |run| Box::pin(leases_expire(run)),
     |run| Box::pin(members_are_equal(run)),
@@ -143,6 +146,8 @@ fn end_storm(harness: &Harness) {
 /// How long a member may take before its membership is checked again, in nanoseconds.
 const RECHECK_NS: u64 = 500_000_000;
 
+const LINKS_RECHECK_NS: u64 = 10_000_000;
+
 impl FinalChecks<'_> {
     /// Gives the members at least two more seconds, since a request may still be in flight.
     fn extend_deadline(&self) -> u64 {
@@ -154,6 +159,24 @@ impl FinalChecks<'_> {
     async fn converge(&self, deadline: u64) -> Option<Finding> {
         named("convergence", checkers::converge(&self.cluster, deadline).await)
     }
+}
+
+/// The time until the links work does not count for the other checks.
+async fn links_recover(run: &FinalChecks<'_>) -> Option<Finding> {
+    let (handle, begun) = (run.cluster.handle(), run.cluster.handle().now());
+    // Without triggers, some faults begin after everything has healed.
+    let faults_end = run.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).fold(begun, u64::max);
+    let timeout_ns = handle.enter(|world| world.link_settings.read_timeout.as_nanos());
+    // A half-open stream times out, and then a dial may time out too.
+    let deadline = faults_end + 3 * timeout_ns + 2_000_000_000;
+    while let Some(text) = handle.enter(|world| world.broken_link()) {
+        if handle.now() >= deadline {
+            return Some(("links", format!("{text} after everything healed")));
+        }
+        handle.sleep(LINKS_RECHECK_NS).await;
+    }
+    run.deadline.set(run.deadline.get() + handle.now() - begun);
+    None
 }
 
 async fn membership_converges(run: &FinalChecks<'_>) -> Option<Finding> {

@@ -27,7 +27,7 @@ use crate::{
     check::spec::{self, RaftSpec},
     check::stalls::{BoundedWork, NoElection},
     check::startup,
-    plan::{Plan, auto_compaction::AutoCompaction, token::Engine},
+    plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
     world::nemesis::{Supervisor, Triggers},
@@ -321,6 +321,9 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
         world.add_observer(no_election);
     }
     world.add_observer(EmptyBackend::default());
+    world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();
+    world.link_settings.bugs = options.bugs;
+    world.keeps_half_open = plan.links.is_some();
     for (member, &record_ns) in plan.record_ns.iter().enumerate().take(members) {
         world.set_work_cost(member, record_ns);
     }

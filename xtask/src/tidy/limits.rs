@@ -32,6 +32,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     ("driver/src/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
     ("driver/src/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),
     ("driver/src/outbox.rs", "KEPT_MAX", "spare memory"),
+    ("driver/src/transport/frame.rs", "MESSAGE_BYTES_MAX", "etcd's"),
 ];
 
 pub fn limits(tree: &Tree, report: Report) {

@@ -19,9 +19,7 @@ pub async fn notice_silence(cluster: &Cluster) -> Option<String> {
     let is_whole = |from: &Slot| !handle.enter(|world| world.links.of(*from, learner).severed);
     let others: Vec<Slot> = (0..cluster.len()).filter(|from| *from != learner).filter(is_whole).collect();
     let sever = |severed| {
-        handle.enter(|world| {
-            others.iter().for_each(|from| world.links.of_mut(*from, learner).severed = severed)
-        });
+        handle.enter(|world| others.iter().for_each(|from| world.set_severed(*from, learner, severed)));
     };
     sever(true);
     // Messages of the storm can still be on their way, and each proves the leader anew.

@@ -16,6 +16,7 @@ mod kinds;
 mod leaks;
 mod learners;
 mod limits;
+mod links;
 mod memory;
 mod permanent;
 mod profiles;
@@ -120,6 +121,7 @@ const STEPS: &[Step] = &[
     step(10, Every, |plan, _| heavy::add_cost_to_some(plan)),
     step(10, Every, heavy::add_to_some),
     step(11, Every, |plan, _| epilogue::add_to_some(plan)),
+    step(12, Every, |plan, _| links::tighten_some(plan)),
 ];
 
 /// The plan of a seed in this version of a profile.

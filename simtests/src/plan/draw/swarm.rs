@@ -62,6 +62,7 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         record_ns: Vec::new(),
         heavy: None,
         epilogue: None,
+        links: None,
     }
 }
 

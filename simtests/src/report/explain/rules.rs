@@ -119,7 +119,8 @@ const RULES: &[Rule] = &[
     rule("lost-tail", &[Messages, Writes], "a member that lost committed entries takes no part in elections"),
     rule("corruption", &[Compaction, Start], "the members' own comparison of hashes finds no difference"),
     rule("panic", &[Start, Messages], "no assertion of a member fails"),
-    rule("wire", &[Messages], "every message can be decoded"),
+    rule("wire", &[Messages], "the transport delivers only messages that were sent, and each at most once"),
+    rule("links", &[Messages], "running members connect to each other when their links work"),
     rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
 ];

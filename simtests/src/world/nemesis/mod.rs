@@ -53,7 +53,7 @@ pub fn heal(world: &mut World, failing: &[Slot], deaf: Option<Slot>) {
     if let Some(deaf) = deaf {
         world.exclude(deaf);
         for other in (0..world.len()).filter(|&other| other != deaf) {
-            world.links.of_mut(other, deaf).severed = true;
+            world.set_severed(other, deaf, true);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Long streams between members, for snapshots. Pieces travel over the same links as messages. As on a TCP connection,
 //! lost pieces are sent again until the link is cut, one of the two members dies, or the connection is reset.
+use super::{HELD_CHECK_NS, SimNet};
 use crate::{
     event::{Event, WorldEvent},
-    net::{HELD_CHECK_NS, SimNet},
     slot::Slot,
     transcript::StableHasher,
     world::World,

@@ -56,12 +56,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    pub const fn path(self) -> &'static str {
-        match self {
-            Stream::Append => "/raft/stream/msgapp",
-            Stream::Message => "/raft/stream/message",
-        }
-    }
+    pub const ALL: [Stream; 2] = [Stream::Append, Stream::Message];
 }
 
 /// The last term and index on an append stream, known to both ends.
@@ -169,7 +164,6 @@ impl Decoder {
     }
 
     /// The next message, without heartbeats; `None` until more bytes arrive. After an error the stream is unusable.
-    #[allow(clippy::should_implement_trait, reason = "an iterator's None would mean the end")]
     pub fn next(&mut self) -> Result<Option<Message>, FrameError> {
         loop {
             if (self.bytes.len() as u64) < self.len_min {

@@ -1,0 +1,261 @@
+//! The policy of peer links: which connection a Raft message takes, queues and drops, timeouts, redials, and who counts as a
+//! peer. It follows etcd's `rafthttp`.
+//!
+//! [`Transport`] is a state machine without tasks or I/O. Each runtime builds its [`Net`](crate::Net) from a transport and
+//! its own [`Wire`], so the simulator runs the policy and the framing that ship. HTTP, TLS and dial timeouts are below the
+//! wire. Calls and snapshots use connections of their own, and take only the peer's URL from here.
+mod frame;
+mod peer;
+mod reader;
+mod settings;
+mod wire;
+mod writer;
+
+pub use frame::{MESSAGE_BYTES_MAX, Stream};
+pub use settings::Settings;
+pub use wire::{ConnectionId, Failure, Note, Refusal, Wire};
+
+use crate::{Arrival, meters::LinkMeters};
+use bytes::Bytes;
+use detcd_core::{Member, MemberId, Moment, SeededBug};
+use detcd_proto::{Message as _, raftpb::Message};
+use peer::Peer;
+use settings::HEARTBEAT_BEATS;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+pub struct Transport<W> {
+    local: Local<W>,
+    peers: BTreeMap<MemberId, Peer>,
+    /// The members named by the last `set_peers`. The other peers were learned from their requests.
+    named: BTreeSet<MemberId>,
+    /// The members named by an earlier `set_peers`, but not by the last.
+    dropped: BTreeSet<MemberId>,
+    removed: BTreeSet<MemberId>,
+    /// `None` while there is no peer, so that a lone member has no timer.
+    next_beat: Option<Moment>,
+    beats: u64,
+}
+
+/// What the links to all peers share.
+struct Local<W> {
+    me: MemberId,
+    settings: Settings,
+    wire: W,
+    connections: u64,
+    /// The pending request for a tick.
+    wake: Option<Moment>,
+}
+
+/// A member that sends a request, as it introduces itself.
+#[derive(Clone, Debug)]
+pub struct Sender {
+    pub id: MemberId,
+    pub urls: Vec<String>,
+}
+
+impl<W: Wire> Local<W> {
+    fn new_connection(&mut self, peer: MemberId) -> ConnectionId {
+        self.connections += 1;
+        ConnectionId { peer, number: self.connections }
+    }
+
+    fn wake_by(&mut self, at: Moment) {
+        if self.wake.is_none_or(|wake| at < wake) {
+            self.wake = Some(at);
+            self.wire.wake_at(at);
+        }
+    }
+}
+
+/// The member's side.
+impl<W: Wire> Transport<W> {
+    pub fn new(me: MemberId, settings: Settings, wire: W) -> Transport<W> {
+        Transport {
+            local: Local { me, settings, wire, connections: 0, wake: None },
+            peers: BTreeMap::new(),
+            named: BTreeSet::new(),
+            dropped: BTreeSet::new(),
+            removed: BTreeSet::new(),
+            next_beat: None,
+            beats: 0,
+        }
+    }
+
+    pub fn wire(&mut self) -> &mut W {
+        &mut self.local.wire
+    }
+
+    /// See [`Net::set_peers`](crate::Net::set_peers).
+    pub fn set_peers(&mut self, members: &[Member], removed: &[MemberId]) {
+        let me = self.local.me;
+        let others = || members.iter().filter(|member| member.id != me);
+        let before = std::mem::replace(&mut self.named, others().map(|member| member.id).collect());
+        self.removed.extend(removed);
+        self.dropped.extend(before);
+        self.dropped.retain(|id| !self.named.contains(id));
+        self.peers.retain(|id, peer| {
+            let stays = !self.dropped.contains(id) && !self.removed.contains(id);
+            if !stays {
+                peer.close(&mut self.local);
+            }
+            stays
+        });
+        for member in others() {
+            match self.peers.get_mut(&member.id) {
+                Some(peer) => peer.set_urls(&mut self.local, &member.peer_urls),
+                None => self.add(member.id, &member.peer_urls, false),
+            }
+        }
+    }
+
+    fn add(&mut self, id: MemberId, urls: &[String], is_learned: bool) {
+        self.peers.insert(id, Peer::open(&mut self.local, id, urls, is_learned));
+        let first_beat = self.local.wire.now() + self.local.settings.beat();
+        self.local.wake_by(*self.next_beat.get_or_insert(first_beat));
+    }
+
+    /// See [`Net::send`](crate::Net::send).
+    pub fn send(&mut self, message: Box<Message>) {
+        if let Some(peer) = self.peers.get_mut(&MemberId(message.to)) {
+            peer.send(&mut self.local, message);
+        }
+    }
+
+    /// Closes every connection.
+    pub fn shutdown(&mut self) {
+        std::mem::take(&mut self.peers).values_mut().for_each(|peer| peer.close(&mut self.local));
+    }
+
+    pub fn is_peer(&self, id: MemberId) -> bool {
+        self.peers.contains_key(&id)
+    }
+
+    pub fn is_removed(&self, id: MemberId) -> bool {
+        self.removed.contains(&id)
+    }
+
+    /// The URL at which to reach a peer now.
+    pub fn url(&self, peer: MemberId) -> Option<&str> {
+        self.peers.get(&peer)?.url()
+    }
+
+    /// A dial of this URL has failed: the peer's next URL is tried from now on.
+    pub fn avoid_url(&mut self, peer: MemberId, failed: &str) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.avoid_url(failed);
+        }
+    }
+
+    /// The counters of each peer, ascending by ID, and whether a stream from it is open.
+    pub fn links(&self) -> impl Iterator<Item = (MemberId, Arc<LinkMeters>, bool)> {
+        self.peers.iter().map(|(id, peer)| (*id, peer.meters.clone(), peer.is_linked()))
+    }
+}
+
+/// The wire's side.
+impl<W: Wire> Transport<W> {
+    /// A member requests a stream of the messages from `receiver`. The wire sends the stream under the returned ID, and calls
+    /// `failed` when its connection ends.
+    pub fn accept(
+        &mut self,
+        sender: &Sender,
+        receiver: MemberId,
+        stream: Stream,
+    ) -> Result<ConnectionId, Refusal> {
+        if self.is_removed(sender.id) {
+            return Err(Refusal::Removed);
+        }
+        self.learn(sender);
+        let peer = self.peers.get_mut(&sender.id).ok_or(Refusal::UnknownSender)?;
+        if receiver != self.local.me {
+            return Err(Refusal::WrongReceiver);
+        }
+        Ok(peer.attach(&mut self.local, stream))
+    }
+
+    /// A member has posted a message.
+    pub fn accept_post(&mut self, sender: Option<&Sender>, body: Bytes) -> Result<(), Refusal> {
+        let bytes = body.len() as u64;
+        let message = Message::decode(body).map_err(|_| Refusal::Malformed)?;
+        if let Some(peer) = self.peers.get(&MemberId(message.from)) {
+            peer.meters.received_bytes.add(bytes);
+        }
+        if self.is_removed(MemberId(message.from)) {
+            return Err(Refusal::Removed);
+        }
+        if message.to != self.local.me.0 {
+            return Err(Refusal::WrongReceiver);
+        }
+        if let Some(sender) = sender {
+            self.learn(sender);
+        }
+        self.local.wire.deliver(Arrival::Message(Box::new(message)));
+        Ok(())
+    }
+
+    /// Adds an unknown sender as a peer. A new member can get messages from a leader that its own log does not contain yet,
+    /// and has to respond.
+    fn learn(&mut self, Sender { id, urls }: &Sender) {
+        let is_known =
+            *id == self.local.me || self.is_peer(*id) || self.dropped.contains(id) || self.is_removed(*id);
+        let settings = &self.local.settings;
+        let has_room = self.peers.len().saturating_sub(self.named.len()) < settings.learned_peers;
+        if !is_known && has_room && !urls.is_empty() && !settings.bugs.has(SeededBug::StrangersStayUnknown) {
+            self.add(*id, urls, true);
+        }
+    }
+
+    /// Up to `bytes_max` bytes of an accepted stream; `None` until the next [`Wire::flush`].
+    pub fn next_chunk(&mut self, id: ConnectionId, bytes_max: usize) -> Option<Bytes> {
+        self.peers.get_mut(&id.peer)?.next_chunk(id, bytes_max)
+    }
+
+    /// The peer has accepted a dialled stream.
+    pub fn opened(&mut self, id: ConnectionId) {
+        if let Some(peer) = self.peers.get_mut(&id.peer) {
+            peer.opened(&mut self.local, id);
+        }
+    }
+
+    pub fn received(&mut self, id: ConnectionId, bytes: &[u8]) {
+        if let Some(peer) = self.peers.get_mut(&id.peer) {
+            peer.received(&mut self.local, id, bytes);
+        }
+    }
+
+    /// The peer has accepted a posted message.
+    pub fn posted(&mut self, id: ConnectionId) {
+        if let Some(peer) = self.peers.get_mut(&id.peer) {
+            peer.posted(&mut self.local, id);
+        }
+    }
+
+    /// A connection of any kind has ended.
+    pub fn failed(&mut self, id: ConnectionId, failure: &Failure) {
+        if let Some(peer) = self.peers.get_mut(&id.peer) {
+            peer.failed(&mut self.local, id, failure);
+        }
+    }
+
+    /// Does what is due. An early or extra tick does no harm.
+    pub fn tick(&mut self) {
+        let (now, local) = (self.local.wire.now(), &mut self.local);
+        local.wake = None;
+        if self.next_beat.is_some_and(|at| at <= now) {
+            self.beats += 1;
+            let is_heartbeat_due = self.beats.is_multiple_of(HEARTBEAT_BEATS);
+            self.peers.values_mut().for_each(|peer| peer.beat(local, is_heartbeat_due));
+            self.next_beat = (!self.peers.is_empty()).then(|| now + local.settings.beat());
+        }
+        self.peers.values_mut().for_each(|peer| peer.dial(local));
+        if let Some(at) = self.next_beat {
+            local.wake_by(at);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,265 @@
+//! The link to one peer: two streams in each direction, and posts while the peer has no stream.
+//!
+//! Sending never blocks. A message that cannot be sent is dropped and reported as `Lost`, so that the core probes instead of
+//! waiting for a response.
+use super::{
+    ConnectionId, Failure, LinkMeters, Local, Note, Stream, Wire, frame::Encoder, reader::Reader,
+    writer::Writer,
+};
+use crate::Arrival;
+use bytes::Bytes;
+use detcd_core::{MemberId, Moment, SeededBug};
+use detcd_proto::{
+    Message as _,
+    raftpb::{Message, MessageType},
+};
+use std::{collections::VecDeque, sync::Arc};
+
+pub struct Peer {
+    id: MemberId,
+    pub meters: Arc<LinkMeters>,
+    /// The URL to use is first.
+    urls: Vec<String>,
+    /// Both indexed by [`Stream`].
+    readers: [Reader; 2],
+    writers: [Option<Writer>; 2],
+    posts: Vec<Post>,
+    post_queue: VecDeque<Box<Message>>,
+    /// The earliest moment for the next report of lost messages.
+    next_report: Moment,
+}
+
+/// A post in flight. It is never retried: the peer may have the message, and a repeated `MsgProp` is proposed twice.
+struct Post {
+    id: ConnectionId,
+    url: String,
+    body: Bytes,
+}
+
+impl Peer {
+    pub fn open<W: Wire>(local: &mut Local<W>, id: MemberId, urls: &[String], is_learned: bool) -> Peer {
+        let mut peer = Peer {
+            id,
+            meters: Arc::default(),
+            urls: urls.to_vec(),
+            readers: Stream::ALL.map(Reader::new),
+            writers: [None, None],
+            posts: Vec::new(),
+            post_queue: VecDeque::new(),
+            next_report: Moment(0),
+        };
+        local.wire.note(id, Note::Added { urls, is_learned, meters: &peer.meters });
+        peer.dial(local);
+        peer
+    }
+
+    pub fn close<W: Wire>(&mut self, local: &mut Local<W>) {
+        let readers = self.readers.iter().filter_map(Reader::id);
+        readers.chain(self.posts.iter().map(|post| post.id)).for_each(|id| local.wire.close(id));
+        // The last messages may tell a member of its removal, or transfer the leadership.
+        for writer in self.writers.iter_mut().flatten() {
+            local.wire.finish(writer.id, writer.next_chunk(local.settings.last_bytes).unwrap_or_default());
+        }
+        if self.is_linked() {
+            local.wire.deliver(Arrival::Lost(self.id));
+        }
+        local.wire.note(self.id, Note::Removed);
+    }
+
+    pub fn is_linked(&self) -> bool {
+        self.readers.iter().any(Reader::is_open)
+    }
+
+    pub fn url(&self) -> Option<&str> {
+        self.urls.first().map(String::as_str)
+    }
+
+    pub fn set_urls<W: Wire>(&mut self, local: &mut Local<W>, urls: &[String]) {
+        // An unchanged set of URLs keeps its order, in which a working URL is first.
+        if self.urls.len() != urls.len() || !urls.iter().all(|url| self.urls.contains(url)) {
+            self.urls = urls.to_vec();
+            self.dial(local);
+        }
+    }
+
+    /// Moves the URL to the end, once for all connections that failed with it.
+    pub fn avoid_url(&mut self, failed: &str) {
+        if self.url() == Some(failed) {
+            self.urls.rotate_left(1);
+        }
+    }
+
+    /// Dials the streams that have no connection.
+    pub fn dial<W: Wire>(&mut self, local: &mut Local<W>) {
+        if let Some(url) = self.urls.first() {
+            self.readers.iter_mut().for_each(|reader| reader.dial(local, self.id, url));
+        }
+    }
+
+    pub fn send<W: Wire>(&mut self, local: &mut Local<W>, message: Box<Message>) {
+        let is_append = message.r#type() == MessageType::MsgApp;
+        self.meters.sent_appends.add(u64::from(is_append));
+        let [appends, messages] = &mut self.writers;
+        match appends.as_mut().filter(|_| is_append).or(messages.as_mut()) {
+            Some(writer) if writer.queued() < local.settings.stream_queue => {
+                let was_idle = writer.is_idle();
+                writer.push(message);
+                if was_idle {
+                    local.wire.flush(writer.id);
+                }
+            }
+            None if self.post_queue.len() < local.settings.post_queue => {
+                self.post_queue.push_back(message);
+                self.start_posts(local);
+            }
+            full => {
+                local.wire.note(self.id, Note::QueueFull { has_stream: full.is_some() });
+                self.report_lost(local, 1);
+            }
+        }
+    }
+
+    fn start_posts<W: Wire>(&mut self, local: &mut Local<W>) {
+        while self.posts.len() < local.settings.posts
+            && let Some(message) = self.post_queue.pop_front()
+        {
+            self.post(local, message.encode_to_vec().into());
+        }
+    }
+
+    fn post<W: Wire>(&mut self, local: &mut Local<W>, body: Bytes) {
+        let Some(url) = self.urls.first().cloned() else { return self.report_lost(local, 1) };
+        let id = local.new_connection(self.id);
+        local.wire.post(id, &url, body.clone());
+        self.posts.push(Post { id, url, body });
+    }
+
+    fn end_post<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) -> Option<Post> {
+        let at = self.posts.iter().position(|post| post.id == id)?;
+        local.wire.close(id);
+        Some(self.posts.swap_remove(at))
+    }
+
+    pub fn posted<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) {
+        if let Some(post) = self.end_post(local, id) {
+            self.meters.sent_bytes.add(post.body.len() as u64);
+            self.start_posts(local);
+        }
+    }
+
+    /// `Lost` also ends the link for the core, so `Linked` follows while a stream is open.
+    fn report_lost<W: Wire>(&mut self, local: &mut Local<W>, messages: usize) {
+        self.meters.sent_failures.add(messages as u64);
+        let now = local.wire.now();
+        if now < self.next_report {
+            return;
+        }
+        self.next_report = now + local.settings.report_interval;
+        local.wire.deliver(Arrival::Lost(self.id));
+        if self.is_linked() && !local.settings.bugs.has(SeededBug::LossEndsLink) {
+            local.wire.deliver(Arrival::Linked(self.id));
+        }
+    }
+
+    /// Takes a stream that the peer has dialled, in place of the previous stream of that kind.
+    pub fn attach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) -> ConnectionId {
+        let previous = self.detach(local, stream).map(|writer| writer.encoder);
+        let kept = previous.filter(|_| local.settings.bugs.has(SeededBug::EncoderOutlivesStream));
+        let id = local.new_connection(self.id);
+        self.writers[stream as usize] = Some(Writer::new(id, kept.unwrap_or(Encoder::new(stream))));
+        id
+    }
+
+    fn detach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) -> Option<Writer> {
+        let writer = self.writers[stream as usize].take()?;
+        local.wire.close(writer.id);
+        if !writer.is_idle() {
+            self.report_lost(local, writer.queued().max(1));
+        }
+        Some(writer)
+    }
+
+    pub fn next_chunk(&mut self, id: ConnectionId, bytes_max: usize) -> Option<Bytes> {
+        let chunk =
+            self.writers.iter_mut().flatten().find(|writer| writer.id == id)?.next_chunk(bytes_max)?;
+        self.meters.sent_bytes.add(chunk.len() as u64);
+        Some(chunk)
+    }
+
+    pub fn opened<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) {
+        let was_linked = self.is_linked();
+        let Some(reader) = self.readers.iter_mut().find(|reader| reader.id() == Some(id)) else { return };
+        reader.open(local);
+        if !was_linked {
+            local.wire.note(self.id, Note::Active);
+            local.wire.deliver(Arrival::Linked(self.id));
+        }
+    }
+
+    pub fn received<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, bytes: &[u8]) {
+        let Some(reader) = self.readers.iter_mut().find(|reader| reader.id() == Some(id)) else { return };
+        if let Err(error) = reader.receive(local, &self.meters, bytes) {
+            self.fail_reader(local, id, &error.to_string(), false);
+        }
+    }
+
+    pub fn failed<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, failure: &Failure) {
+        let why = match failure {
+            Failure::Removed => {
+                local.wire.deliver(Arrival::Expelled(self.id));
+                "this member was removed from the cluster"
+            }
+            Failure::Other(why) => why,
+        };
+        let is_writer =
+            |stream: &Stream| self.writers[*stream as usize].as_ref().is_some_and(|it| it.id == id);
+        if let Some(stream) = Stream::ALL.into_iter().find(is_writer) {
+            self.detach(local, stream);
+        } else if let Some(post) = self.end_post(local, id) {
+            self.avoid_url(&post.url);
+            self.report_lost(local, 1);
+            if local.settings.bugs.has(SeededBug::PostRetried) && self.is_linked() {
+                self.post(local, post.body);
+            }
+            self.start_posts(local);
+        } else {
+            self.fail_reader(local, id, why, false);
+        }
+    }
+
+    fn fail_reader<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, why: &str, is_silent: bool) {
+        let reader = self.readers.iter_mut().find(|reader| reader.id() == Some(id));
+        let Some(connection) = reader.and_then(|reader| reader.fail(local, why)) else { return };
+        // A stream that was closed or reset says nothing against its URL.
+        if is_silent || !connection.is_open() {
+            self.avoid_url(&connection.url);
+        }
+        if connection.is_open() {
+            self.meters.received_failures.add(1);
+            if !self.is_linked() {
+                self.meters.disconnected.add(1);
+                local.wire.note(self.id, Note::Inactive);
+                local.wire.deliver(Arrival::Lost(self.id));
+            }
+        }
+        self.dial(local);
+    }
+
+    /// Closes the streams that have timed out, and keeps idle streams alive.
+    pub fn beat<W: Wire>(&mut self, local: &mut Local<W>, is_heartbeat_due: bool) {
+        for stream in Stream::ALL {
+            if let Some(id) = self.readers[stream as usize].beat(local) {
+                local.wire.note(self.id, Note::ReadTimeout);
+                self.fail_reader(local, id, "silent for too long", true);
+            }
+            let Some(writer) = &mut self.writers[stream as usize] else { continue };
+            if writer.beat(&local.settings) {
+                local.wire.note(self.id, Note::WriteTimeout { stream });
+                self.detach(local, stream);
+            } else if is_heartbeat_due && writer.is_idle() {
+                writer.push_heartbeat();
+                local.wire.flush(writer.id);
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A stream that this member dials. It carries the peer's messages to this member.
+use super::{
+    ConnectionId, LinkMeters, Local, Note, Stream, Wire,
+    frame::{Decoder, FrameError},
+};
+use crate::Arrival;
+use detcd_core::{MemberId, Moment, SeededBug};
+use detcd_proto::raftpb::MessageType;
+
+pub struct Reader {
+    stream: Stream,
+    connection: Option<Connection>,
+    /// The earliest moment for the next dial.
+    next_dial: Moment,
+    /// The last failure that was noted since the stream was open.
+    noted: String,
+}
+
+pub struct Connection {
+    id: ConnectionId,
+    pub url: String,
+    /// `None` until the peer has accepted the stream.
+    decoder: Option<Decoder>,
+    silent_beats: u64,
+}
+
+impl Connection {
+    pub fn is_open(&self) -> bool {
+        self.decoder.is_some()
+    }
+}
+
+impl Reader {
+    pub fn new(stream: Stream) -> Reader {
+        Reader { stream, connection: None, next_dial: Moment(0), noted: String::new() }
+    }
+
+    pub fn id(&self) -> Option<ConnectionId> {
+        self.connection.as_ref().map(|connection| connection.id)
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.connection.as_ref().is_some_and(Connection::is_open)
+    }
+
+    /// Dials unless there is a connection, now or as soon as the redial interval permits.
+    pub fn dial<W: Wire>(&mut self, local: &mut Local<W>, peer: MemberId, url: &str) {
+        if self.connection.is_some() {
+            return;
+        }
+        let now = local.wire.now();
+        if now < self.next_dial {
+            return local.wake_by(self.next_dial);
+        }
+        self.next_dial = now + local.settings.redial_interval;
+        let id = local.new_connection(peer);
+        self.connection = Some(Connection { id, url: url.to_owned(), decoder: None, silent_beats: 0 });
+        local.wire.dial(id, url, self.stream);
+    }
+
+    pub fn open<W: Wire>(&mut self, local: &mut Local<W>) {
+        let Some(Connection { id, url, decoder, .. }) = &mut self.connection else { return };
+        *decoder = Some(Decoder::new(self.stream, id.peer, local.me));
+        self.noted.clear();
+        local.wire.note(id.peer, Note::StreamOpened { stream: self.stream, url });
+    }
+
+    pub fn receive<W: Wire>(
+        &mut self,
+        local: &mut Local<W>,
+        meters: &LinkMeters,
+        bytes: &[u8],
+    ) -> Result<(), FrameError> {
+        let Some(Connection { decoder: Some(decoder), silent_beats, .. }) = &mut self.connection else {
+            return Ok(());
+        };
+        *silent_beats = 0;
+        meters.received_bytes.add(bytes.len() as u64);
+        decoder.feed(bytes);
+        while let Some(message) = decoder.next()? {
+            if message.to == local.me.0 {
+                meters.received_appends.add(u64::from(message.r#type() == MessageType::MsgApp));
+                local.wire.deliver(Arrival::Message(Box::new(message)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a beat. Returns the connection's ID if the read timeout has passed.
+    pub fn beat<W>(&mut self, local: &Local<W>) -> Option<ConnectionId> {
+        let connection = self.connection.as_mut().filter(|connection| connection.is_open())?;
+        connection.silent_beats += 1;
+        let settings = &local.settings;
+        let is_silent = settings.has_passed(settings.read_timeout, connection.silent_beats);
+        (is_silent && !settings.bugs.has(SeededBug::SilentStreamStays)).then_some(connection.id)
+    }
+
+    /// Closes the connection and returns it.
+    pub fn fail<W: Wire>(&mut self, local: &mut Local<W>, why: &str) -> Option<Connection> {
+        let connection = self.connection.take()?;
+        local.wire.close(connection.id);
+        if self.noted != why {
+            why.clone_into(&mut self.noted);
+            let note = Note::StreamFailed { stream: self.stream, url: &connection.url, why };
+            local.wire.note(connection.id.peer, note);
+        }
+        Some(connection)
+    }
+}

@@ -1,0 +1,56 @@
+//! A stream that a peer has dialled. It carries this member's messages to the peer.
+use super::{ConnectionId, Settings, frame::Encoder};
+use bytes::{Bytes, BytesMut};
+use detcd_proto::raftpb::Message;
+use std::collections::VecDeque;
+
+pub struct Writer {
+    pub id: ConnectionId,
+    pub encoder: Encoder,
+    queue: VecDeque<Box<Message>>,
+    /// Encoded frames that the connection has not taken yet.
+    encoded: BytesMut,
+    /// Beats since the connection last took bytes, while bytes were waiting.
+    stalled_beats: u64,
+}
+
+impl Writer {
+    pub fn new(id: ConnectionId, encoder: Encoder) -> Writer {
+        Writer { id, encoder, queue: VecDeque::new(), encoded: BytesMut::new(), stalled_beats: 0 }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.encoded.is_empty()
+    }
+
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Messages are encoded only when the connection has room, so a turn of the core never pays for a copy.
+    pub fn push(&mut self, message: Box<Message>) {
+        self.queue.push_back(message);
+    }
+
+    pub fn push_heartbeat(&mut self) {
+        self.encoder.heartbeat(&mut self.encoded);
+    }
+
+    /// Batches small messages into one chunk, and splits large messages.
+    pub fn next_chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
+        self.stalled_beats = 0;
+        while self.encoded.len() < bytes_max
+            && let Some(message) = self.queue.pop_front()
+        {
+            self.encoder.message(&message, &mut self.encoded);
+        }
+        let len = self.encoded.len().min(bytes_max);
+        (len > 0).then(|| self.encoded.split_to(len).freeze())
+    }
+
+    /// Counts a beat. True if the write timeout has passed.
+    pub fn beat(&mut self, settings: &Settings) -> bool {
+        self.stalled_beats += u64::from(!self.is_idle());
+        settings.has_passed(settings.write_timeout, self.stalled_beats)
+    }
+}
