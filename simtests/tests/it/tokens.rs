@@ -29,6 +29,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("learners-m10", "b1316dcc826c51bb"),
     ("heavy-m10", "79a8fae0f091f40d"),
     ("all-m11", "81f9d311d0db201a"),
+    ("all-m12", "5512f57a76a9450c"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.
