@@ -21,8 +21,8 @@ use std::{
     task::{Context, Poll},
 };
 
-const CHUNK_BYTES: usize = 64 * 1024;
-/// Chunks on a link with a narrow window, so that frames arrive in pieces.
+/// Chunks on a link with a narrow window, so that frames arrive in pieces. On other links a message of any size has the
+/// latency of one chunk.
 const NARROW_CHUNK_BYTES: usize = 256;
 /// Chunks that the socket buffers take while the reader is paused or the link is clogged; fewer with a
 /// shorter stream queue.
@@ -269,7 +269,7 @@ impl World {
     fn flush(&mut self, member: Slot, id: ConnectionId) {
         while let Some(to) = self.writing(member, id).map(|writing| writing.reader.member) {
             let link = self.links.of(member, to);
-            let bytes_max = if link.window == u32::MAX { CHUNK_BYTES } else { NARROW_CHUNK_BYTES };
+            let bytes_max = if link.window == u32::MAX { usize::MAX } else { NARROW_CHUNK_BYTES };
             let is_held_up = link.is_clogged() || self.is_paused(to);
             let buffered = BUFFERED_CHUNKS.min(self.link_settings.stream_queue) as u32;
             let room = if is_held_up { link.window.min(buffered) } else { link.window };
