@@ -1,9 +1,13 @@
 //! The proxies on the way to other hosts, which the environment names: `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or the same
 //! in lower case. The rules are those of Go, and so of etcd: `localhost` and loopback addresses are always reached directly.
-use crate::{percent, tls::go_text};
+use crate::{
+    percent,
+    socket::{self, Options, split_host_port as split},
+    tls::go_text,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::HeaderValue;
-use std::{io, net::IpAddr, sync::OnceLock};
+use std::{io, net::IpAddr, sync::OnceLock, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -104,15 +108,6 @@ fn address(text: &str) -> Option<IpAddr> {
     without_zone.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// Host and port, like Go's `net.SplitHostPort`.
-fn split(authority: &str) -> Option<(&str, &str)> {
-    let (host, port) = authority.rsplit_once(':')?;
-    match host.strip_prefix('[') {
-        Some(host) => Some((host.strip_suffix(']')?, port)),
-        None => (!host.contains([':', ']'])).then_some((host, port)),
-    }
-}
-
 /// Whether two addresses are equal in the first bits.
 fn shares(one: IpAddr, other: IpAddr, prefix: u32) -> bool {
     let differ = match (one, other) {
@@ -172,34 +167,42 @@ impl Proxy {
     }
 
     /// Opens a connection for requests that the proxy passes on.
-    pub async fn connect(&self) -> io::Result<TcpStream> {
+    pub async fn connect(&self, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
         if self.scheme != "http" {
             let why = format!("proxy {}://{}: only http is supported", self.scheme, self.authority);
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }
-        self.connect_at(PORT).await
+        self.connect_at(PORT, wait_max, options).await
     }
 
-    async fn connect_at(&self, usual_port: u16) -> io::Result<TcpStream> {
-        let stream = match split(&self.authority) {
-            Some(_) => TcpStream::connect(&self.authority).await,
-            None => TcpStream::connect((self.authority.trim_matches(['[', ']']), usual_port)).await,
+    async fn connect_at(
+        &self,
+        usual_port: u16,
+        wait_max: Duration,
+        options: Options,
+    ) -> io::Result<TcpStream> {
+        let authority = match split(&self.authority) {
+            Some(_) => self.authority.clone(),
+            None => format!("{}:{usual_port}", self.authority),
         };
-        let stream = stream.map_err(|error| {
+        socket::dial(&socket::unescape_zone(&authority), wait_max, options).await.map_err(|error| {
             io::Error::new(error.kind(), format!("proxy {}: {}", self.authority, go_text(&error)))
-        })?;
-        stream.set_nodelay(true)?;
-        Ok(stream)
+        })
     }
 
-    /// Opens a connection through the proxy to a host with a port.
-    pub async fn tunnel(&self, target: &str) -> io::Result<TcpStream> {
-        self.extend(self.connect().await?, target).await
+    /// Opens a connection through the proxy to a host with a port. `wait_max` covers only the dial of the proxy.
+    pub async fn tunnel(&self, target: &str, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
+        self.extend(self.connect(wait_max, options).await?, target).await
     }
 
     /// Like [`Proxy::tunnel`], for gRPC: in Go it ignores the scheme of the proxy's URL, and has another usual port.
-    pub async fn tunnel_for_grpc(&self, target: &str) -> io::Result<TcpStream> {
-        self.extend(self.connect_at(SECURE_PORT).await?, target).await
+    pub async fn tunnel_for_grpc(
+        &self,
+        target: &str,
+        wait_max: Duration,
+        options: Options,
+    ) -> io::Result<TcpStream> {
+        self.extend(self.connect_at(SECURE_PORT, wait_max, options).await?, target).await
     }
 
     async fn extend(&self, mut stream: TcpStream, target: &str) -> io::Result<TcpStream> {
@@ -290,12 +293,19 @@ mod tests {
             }
         });
         let proxy = Proxy::parse(&format!("http://u@{address}")).unwrap();
-        let mut text = String::new();
-        proxy.tunnel("a:1").await.unwrap().read_to_string(&mut text).await.unwrap();
+        let (mut text, wait, options) = (String::new(), Duration::from_secs(60), Options::DEFAULT);
+        proxy.tunnel("a:1", wait, options).await.unwrap().read_to_string(&mut text).await.unwrap();
         assert_eq!(text, "hello");
         let other = Proxy::parse(&format!("socks5://u@{address}")).unwrap();
-        assert!(other.tunnel("a:1").await.unwrap_err().to_string().ends_with("only http is supported"));
-        let why = other.tunnel_for_grpc("a:1").await.unwrap_err().to_string();
+        assert!(
+            other
+                .tunnel("a:1", wait, options)
+                .await
+                .unwrap_err()
+                .to_string()
+                .ends_with("only http is supported")
+        );
+        let why = other.tunnel_for_grpc("a:1", wait, options).await.unwrap_err().to_string();
         assert_eq!(why, r#"failed to do connect handshake, response: "HTTP/1.0 403 Forbidden""#);
     }
 }

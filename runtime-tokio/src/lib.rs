@@ -9,6 +9,7 @@ pub mod client_tls;
 pub mod clock;
 pub mod codec;
 pub mod disk;
+pub mod dns;
 pub mod forward_proxy;
 pub mod free_lists;
 pub mod grpc;

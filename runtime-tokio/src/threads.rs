@@ -95,7 +95,7 @@ impl Reactors {
 }
 
 /// Starts a single-threaded runtime with sockets and timers. The thread exits when the sender is dropped.
-fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender<()>)> {
+pub(crate) fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender<()>)> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     runtime.spawn(keep_tidy());
     let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use detcd_core::urls;
-use detcd_runtime_tokio::forward_proxy::Proxies;
+use detcd_runtime_tokio::{forward_proxy::Proxies, socket};
 use tonic::transport::Endpoint;
 
 use crate::cli::Exit;
@@ -32,7 +32,9 @@ impl Address {
         let given = urls::normal(text);
         let text = given.as_str();
         // gRPC has no use for the path; Go's client drops it too.
-        let host = |rest: &str| Transport::Tcp(rest.split('/').next().unwrap_or(rest).to_owned());
+        let host = |rest: &str| {
+            Transport::Tcp(socket::unescape_zone(rest.split('/').next().unwrap_or(rest)).into_owned())
+        };
         let socket = |rest: &str| Transport::Unix(rest.strip_prefix("//").unwrap_or(rest).to_owned());
         let (transport, tls) = match text.split_once(':') {
             Some(("unix", rest)) => (socket(rest), None),
@@ -70,8 +72,8 @@ impl Address {
 
     pub fn endpoint(&self, is_secure: bool) -> Result<Endpoint, tonic::transport::Error> {
         Endpoint::from_shared(match &self.transport {
-            Transport::Tcp(host) if is_secure => format!("https://{host}"),
-            Transport::Tcp(host) => format!("http://{host}"),
+            Transport::Tcp(host) if is_secure => format!("https://{}", socket::without_zone(host)),
+            Transport::Tcp(host) => format!("http://{}", socket::without_zone(host)),
             // Servers look for a client's certificate only if the scheme is https.
             Transport::Unix(_) if is_secure => "https://localhost".to_owned(),
             Transport::Unix(path) => format!("unix:{path}"),

@@ -14,12 +14,10 @@ use std::time::Duration;
 
 use detcd_runtime_tokio::client_tls::ClientTls;
 use detcd_runtime_tokio::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::socket::Stream;
+use detcd_runtime_tokio::socket::{self, Options, Stream};
 use detcd_runtime_tokio::tls;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::codegen::http::Uri;
@@ -41,7 +39,8 @@ pub struct Connector {
     tls: Option<ClientTls>,
     server_name: String,
     socket: Option<PathBuf>,
-    tcp: HttpConnector,
+    options: Options,
+    wait_max: Duration,
     proxy: Option<&'static Proxy>,
     /// The next connection takes this sender to report its first frame.
     first_frame: Arc<Mutex<Option<FirstFrameSender>>>,
@@ -50,9 +49,6 @@ pub struct Connector {
 impl Connector {
     /// `tls`: none for a plain connection. `may_use_proxy`: the result of [`Address::may_use_proxy`].
     pub fn new(tls: Option<ClientTls>, address: &Address, may_use_proxy: bool) -> Connector {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
         let socket = address.socket().map(PathBuf::from);
         let proxies = Proxies::of_environment();
         let proxy = proxies.for_secure(address.server_name()).filter(|_| may_use_proxy && socket.is_none());
@@ -60,10 +56,17 @@ impl Connector {
             tls,
             server_name: address.server_name().to_owned(),
             socket,
-            tcp,
+            options: Options::DEFAULT,
+            wait_max: FIRST_FRAME_WAIT,
             proxy,
             first_frame: Arc::default(),
         }
+    }
+
+    /// Sets `TCP_USER_TIMEOUT` to the timeout of keepalive pings, as grpc-go does for a client that sends them.
+    pub fn with_ping_timeout(mut self, timeout: Option<Duration>) -> Connector {
+        self.options.user_timeout = timeout;
+        self
     }
 
     pub fn is_secure(&self) -> bool {
@@ -74,7 +77,7 @@ impl Connector {
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, String> {
         let (sender, arrived) = oneshot::channel();
         let mut connector = Connector { first_frame: Arc::new(Mutex::new(Some(sender))), ..self.clone() };
-        connector.tcp.set_connect_timeout(endpoint.get_connect_timeout());
+        connector.wait_max = endpoint.get_connect_timeout().unwrap_or(self.wait_max);
         let channel = endpoint.connect_with_connector(connector).await.map_err(|error| reason(&error))?;
         let why = match timeout(FIRST_FRAME_WAIT, arrived).await {
             Ok(Ok(Ok(()))) => return Ok(channel),
@@ -85,11 +88,22 @@ impl Connector {
         Err(format!("error reading server preface: {why}"))
     }
 
-    async fn open(mut self, uri: Uri) -> Result<TokioIo<NotifyingStream>, StdError> {
+    async fn open(self, uri: Uri) -> Result<TokioIo<NotifyingStream>, StdError> {
+        let Connector { wait_max, options, .. } = self;
+        let authority = match uri.port() {
+            Some(_) => self.server_name.clone(),
+            None => format!(
+                "{}:{}",
+                self.server_name.trim_end_matches(':'),
+                if self.is_secure() { 443 } else { 80 }
+            ),
+        };
         let stream = match (self.socket, self.proxy) {
-            (Some(path), _) => Stream::Unix(UnixStream::connect(path).await?),
-            (None, Some(proxy)) => Stream::Tcp(proxy.tunnel_for_grpc(&self.server_name).await?),
-            (None, None) => Stream::Tcp(self.tcp.call(uri).await?.into_inner()),
+            (Some(path), _) => socket::dial_unix(&path).await?,
+            (None, Some(proxy)) => {
+                Stream::Tcp(proxy.tunnel_for_grpc(&self.server_name, wait_max, options).await?)
+            }
+            (None, None) => Stream::Tcp(socket::dial(&authority, wait_max, options).await?),
         };
         let stream = match self.tls {
             None => stream,
@@ -108,8 +122,8 @@ impl Service<Uri> for Connector {
     type Error = StdError;
     type Future = Pin<Box<dyn Future<Output = Result<TokioIo<NotifyingStream>, StdError>> + Send>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        self.tcp.poll_ready(context).map_err(StdError::from)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {

@@ -71,7 +71,9 @@ impl Dialer {
             Ok(Target {
                 address: address.clone(),
                 endpoint,
-                connector: Connector::new(tls, address, may_use_proxy),
+                connector: Connector::new(tls, address, may_use_proxy).with_ping_timeout(
+                    (!settings.keepalive_time.is_zero()).then_some(settings.keepalive_timeout),
+                ),
                 connected: None,
                 pause: Duration::ZERO,
                 error: None,

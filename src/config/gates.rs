@@ -7,6 +7,7 @@ pub struct Gates {
     pub initial_corrupt_check: bool,
     pub compact_hash_check: bool,
     pub learner_reads: bool,
+    pub sets_member_local_addr: bool,
 }
 
 /// etcd's gates. Gates with a value are fixed to it in detcd; none of them changes a response to a client.
@@ -17,7 +18,7 @@ const GATES: [(&str, Option<bool>); 9] = [
     ("LeaseCheckpoint", Some(true)),
     ("LeaseCheckpointPersist", Some(true)),
     ("PriorityRequest", Some(false)),
-    ("SetMemberLocalAddr", Some(false)),
+    ("SetMemberLocalAddr", None),
     ("StopGRPCServiceOnDefrag", Some(false)),
     ("TxnModeWriteWithSharedBuffer", Some(true)),
 ];
@@ -37,6 +38,8 @@ impl Gates {
             initial_corrupt_check: is_on("InitialCorruptCheck"),
             compact_hash_check: is_on("CompactHashCheck"),
             learner_reads: given.get(LEARNER_READS) == Some(&true),
+            // `AllAlpha` in an existing unit file must not change the source address.
+            sets_member_local_addr: given.get("SetMemberLocalAddr") == Some(&true),
         })
     }
 

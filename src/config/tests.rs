@@ -1,6 +1,6 @@
 use super::*;
 use crate::server::listen::Listeners;
-use detcd_runtime_tokio::{threads::Reactors, tls::Versions};
+use detcd_runtime_tokio::tls::Versions;
 
 fn values(args: &[&str]) -> Result<Values, UsageError> {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
@@ -161,7 +161,6 @@ fn invalid_settings_have_etcds_errors() {
 #[test]
 fn listening_with_tls_needs_a_certificate() {
     let folder = std::env::temp_dir().join(format!("detcd-no-certificate-{}", std::process::id()));
-    let reactors = Reactors::start(1).unwrap();
     for (flag, why) in [
         (
             "--listen-client-urls=https://127.0.0.1:0",
@@ -185,7 +184,7 @@ fn listening_with_tls_needs_a_certificate() {
         ];
         args.push(flag);
         let settings = Settings::from_args(&args).unwrap();
-        assert_eq!(Listeners::bind(&settings, &reactors).map(|_| ()).unwrap_err(), why);
+        assert_eq!(Listeners::bind(&settings).map(|_| ()).unwrap_err(), why);
     }
 }
 
@@ -465,14 +464,13 @@ fn tuning_flags_reach_the_core() {
 
 #[test]
 fn two_processes_can_listen_on_a_port_only_with_socket_reuse_port() {
-    let reactors = Reactors::start(1).unwrap();
     let bind = |port: u16, reuse: &str| {
         let urls = ["peer", "client"].map(|side| format!("--listen-{side}-urls=http://127.0.0.1:0"));
         let metrics = format!("--listen-metrics-urls=http://127.0.0.1:{port}");
         let (advertised, reuse) =
             ("--advertise-client-urls=http://a:1", format!("--socket-reuse-port={reuse}"));
         let settings = Settings::from_args(&[&urls[0], &urls[1], &metrics, advertised, &reuse]).unwrap();
-        let bound = Listeners::bind(&settings, &reactors)?;
+        let bound = Listeners::bind(&settings)?;
         let port = bound.metrics[0].socket.local_addr().unwrap().port();
         Ok::<_, String>((bound, port))
     };

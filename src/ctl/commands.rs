@@ -88,6 +88,7 @@ enum Command {
 
 /// Runs etcdctl. `args` starts with the program's name.
 pub fn etcdctl(args: Vec<OsString>) -> ExitCode {
+    crate::process::raise_open_files_limit();
     let line = command_line();
     let ordered = names_first(&line, &args);
     let cli = line.clone().try_get_matches_from(ordered).and_then(|matches| {

@@ -5,9 +5,8 @@ use std::slice;
 
 use detcd_runtime_tokio::client_tls::ClientTls;
 use detcd_runtime_tokio::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::socket::Stream;
+use detcd_runtime_tokio::socket::{self, Options, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::client::{Address, Settings};
@@ -26,22 +25,35 @@ fn is_secure(settings: &Settings, address: &Address) -> bool {
     Address::choose_tls(slice::from_ref(address), settings.tls.is_some()) == [true]
 }
 
-/// Connects within `--dial-timeout`.
+/// Connects within `--dial-timeout`. The error omits the address, which the caller shows.
 pub async fn connect(settings: &Settings, address: &Address) -> io::Result<Connection> {
     let (host, proxies) = (address.server_name(), Proxies::of_environment());
+    let (wait_max, options) = (settings.dial_timeout, Options::DEFAULT);
     let connecting = async {
         let mut relay = None;
         let stream = match address.socket() {
-            Some(path) => Stream::Unix(UnixStream::connect(path).await?),
+            Some(path) => socket::dial_unix(path).await?,
             None => Stream::Tcp(match (proxies.for_secure(host), proxies.for_plain(host)) {
-                (Some(proxy), _) if is_secure(settings, address) => proxy.tunnel(host).await?,
-                (_, Some(proxy)) if !is_secure(settings, address) => relay.insert(proxy).connect().await?,
-                _ => TcpStream::connect(host).await?,
+                (Some(proxy), _) if is_secure(settings, address) => {
+                    proxy.tunnel(host, wait_max, options).await?
+                }
+                (_, Some(proxy)) if !is_secure(settings, address) => {
+                    relay.insert(proxy).connect(wait_max, options).await?
+                }
+                _ => socket::dial(host, wait_max, options).await?,
             }),
         };
-        Ok(Connection { stream, relay })
+        io::Result::Ok(Connection { stream, relay })
     };
-    timeout(settings.dial_timeout, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    let connected =
+        timeout(wait_max, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    connected.map_err(|error| {
+        let text = error.to_string();
+        match text.strip_prefix("dial ").and_then(|rest| rest.split_once(": ")) {
+            Some((_, reason)) => io::Error::new(error.kind(), reason.trim_start_matches("connect: ")),
+            None => error,
+        }
+    })
 }
 
 /// Sends the request over an open connection. Returns the response with its head.

@@ -82,7 +82,7 @@ impl LockArgs {
 async fn run(program: &OsStr, arguments: &[OsString], key: &OsStr, revision: i64) -> Result<(), Exit> {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", revision.to_string());
-    match command.stdin(Stdio::null()).status().await {
+    match async { crate::process::spawn(command.stdin(Stdio::null()))?.wait().await }.await {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(failed(status)),
         Err(error) => {

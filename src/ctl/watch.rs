@@ -207,13 +207,10 @@ async fn run_for(event: &Event, revision: i64, program: &OsStr, arguments: &[OsS
         ("ETCD_WATCH_KEY", go::quote(&kv.key)),
         ("ETCD_WATCH_VALUE", go::quote(&kv.value)),
     ]);
-    let ended = tokio::process::Command::new(program)
-        .args(arguments)
-        .envs(variables)
-        // Interactive input belongs to etcdctl.
-        .stdin(Stdio::null())
-        .status()
-        .await;
+    let mut command = tokio::process::Command::new(program);
+    // Interactive input belongs to etcdctl.
+    command.args(arguments).envs(variables).stdin(Stdio::null());
+    let ended = async { crate::process::spawn(&mut command)?.wait().await }.await;
     let why = match ended {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => status.to_string(),

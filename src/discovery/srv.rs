@@ -92,8 +92,7 @@ fn members_at(
 
 /// Resolves a URL; `None` for a Unix socket.
 fn address(url: &String) -> Result<Option<SocketAddr>, String> {
-    let found = urls::addresses(std::slice::from_ref(url));
-    Ok(found.map_err(|error| format!("lookup {}: {error}", urls::authority(url)))?.first().copied())
+    Ok(urls::addresses(std::slice::from_ref(url))?.first().copied())
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! Looks up DNS SRV records.
+//! etcd's SRV records.
 #[cfg(test)]
+#[path = "../../runtime-tokio/src/dns/tests/mock.rs"]
 pub mod mock;
-mod resolv_conf;
-mod resolver;
 pub mod srv;
 
-pub use resolver::{Record, Resolver};
+pub use detcd_runtime_tokio::dns::{Record, Resolver};
+#[cfg(test)]
+use detcd_runtime_tokio::dns::{ResolvConf, Sources};

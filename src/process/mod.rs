@@ -6,12 +6,32 @@ mod signals;
 pub use signals::{Signals, end_by};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::{io, sync::OnceLock};
+use tokio::process::{Child, Command};
 
-/// Permits as many open files as the system allows, as Go does for etcd. The usual limit of 1,024 is too low for a thousand
-/// clients.
+/// The limit of open files with which the process started, if it has raised it.
+static ORIGINAL_LIMIT: OnceLock<Rlimit> = OnceLock::new();
+
+/// Raises the soft limit of open files to one less than the hard limit, as every Go program does. The usual soft limit of
+/// 1,024 is too low for a thousand clients.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
+    let raised = limit.maximum.map(|maximum| maximum.saturating_sub(1));
+    if limit.current < raised {
+        match setrlimit(Resource::Nofile, Rlimit { current: raised, ..limit }) {
+            Ok(()) => _ = ORIGINAL_LIMIT.set(limit),
+            Err(error) => tracing::warn!(%error, "cannot raise the limit of open files"),
+        }
     }
+}
+
+/// Starts a program with the original limit of open files, as Go does: `select` fails for descriptors above 1,023.
+pub fn spawn(command: &mut Command) -> io::Result<Child> {
+    let Some(original) = ORIGINAL_LIMIT.get() else { return command.spawn() };
+    // The child inherits the limit. Lowering it in the child alone would need unsafe code.
+    let raised = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, *original)?;
+    let child = command.spawn();
+    setrlimit(Resource::Nofile, raised)?;
+    child
 }

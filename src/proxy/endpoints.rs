@@ -1,8 +1,10 @@
 //! The endpoints to start with: those in the DNS records of a domain, or those of the flags.
 use crate::dns::srv;
-use detcd_runtime_tokio::tls::{self, ClientFiles, go_text};
+use detcd_runtime_tokio::{
+    socket::{self, Options},
+    tls::{self, ClientFiles},
+};
 use std::time::Duration;
-use tokio::{net::TcpStream, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,10 +74,9 @@ async fn secure(all: Vec<String>, ca_file: &str) -> (Vec<String>, Vec<String>) {
             errors.push(format!("{endpoint:?} is insecure"));
             continue;
         };
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => endpoints.push(endpoint),
-            Ok(Err(error)) => errors.push(format!("{endpoint:?} failed to dial ({})", go_text(&error))),
-            Err(_) => errors.push(format!("{endpoint:?} failed to dial (i/o timeout)")),
+        match socket::dial(address, CONNECT_TIMEOUT, Options::DEFAULT).await {
+            Ok(_) => endpoints.push(endpoint),
+            Err(error) => errors.push(format!("{endpoint:?} failed to dial ({error})")),
         }
     }
     (endpoints, errors)

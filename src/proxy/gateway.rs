@@ -7,13 +7,15 @@ use crate::{
     urls,
 };
 use detcd_runtime_tokio::{
-    socket::{Listener, Stream},
+    dns::Resolver,
+    socket::{self, Budget, Listener, Options, Port, Stream},
     threads::Reactors,
-    tls::go_text,
+    warn_throttled,
 };
 use std::{
     ffi::OsString,
-    net::{IpAddr, ToSocketAddrs as _},
+    future::pending,
+    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -21,17 +23,15 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::copy_bidirectional,
+    io::{AsyncWriteExt as _, copy, split},
     net::TcpStream,
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 /// The delay that `--retry-delay 0` stands for.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// Maximum time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a failure to accept: the process may be out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug, clap::Args)]
 pub struct StartArgs {
@@ -56,12 +56,12 @@ impl StartArgs {
         let logged = |error: String| Exit::logged(&error);
         start_log("info").map_err(logged)?;
         raise_open_files_limit();
+        Budget::of_gateway(socket::descriptor_limit()).install();
         let reactors =
             Reactors::start(Reactors::count_for_this_machine()).map_err(|error| logged(error.to_string()))?;
         let found =
             reactors.first().block_on(self.discovery.endpoints(&self.trusted_ca_file)).map_err(logged)?;
-        let endpoints: Vec<String> =
-            found.iter().map(|endpoint| without_scheme(endpoint).to_owned()).collect();
+        let endpoints: Vec<String> = found.iter().map(|endpoint| without_scheme(endpoint)).collect();
         if let Err(why) = check(&self.listen_addr, &endpoints) {
             // etcd prints these errors to standard output.
             write_out(format!("{why}\n").as_bytes())?;
@@ -71,23 +71,25 @@ impl StartArgs {
     }
 
     fn serve(self, endpoints: Vec<String>, reactors: &Reactors) -> Result<(), String> {
-        let listener = listen(&self.listen_addr)?;
+        let listener = listen(&self.listen_addr, Options::GATEWAY)?;
         let retry_delay = if self.retry_delay.is_zero() { RETRY_DELAY } else { self.retry_delay };
         reactors.first().block_on(async {
-            let listener = tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?;
+            let listener = Listener::tcp(listener, Port::Client)?;
             Notifier::from_environment().ready().await;
             tracing::info!(?endpoints, "ready to proxy client requests");
             let gateway = Gateway::new(endpoints, retry_delay);
-            gateway.accept(&listener.into(), reactors).await;
+            gateway.accept(&listener, reactors).await;
             Ok(())
         })
     }
 }
 
-fn without_scheme(endpoint: &str) -> &str {
+fn without_scheme(endpoint: &str) -> String {
     match endpoint.split_once("://") {
-        Some((_, rest)) if !rest.is_empty() => rest.split('/').next().unwrap_or(rest),
-        _ => endpoint,
+        Some((_, rest)) if !rest.is_empty() => {
+            socket::unescape_zone(rest.split('/').next().unwrap_or(rest)).into_owned()
+        }
+        _ => endpoint.to_owned(),
     }
 }
 
@@ -99,18 +101,19 @@ fn check(listen_addr: &str, endpoints: &[String]) -> Result<(), String> {
         None if listen_addr.contains(':') => return Ok(()),
         None => return Err(format!("failed to validate listen address: {listen_addr}")),
     };
-    let resolve = |host: &str, port| -> Option<Vec<IpAddr>> {
-        Some((host, port).to_socket_addrs().ok()?.map(|address| address.ip()).collect())
+    let resolve = |host: &str| -> Option<Vec<IpAddr>> {
+        Some(
+            Resolver::of_system().addresses_blocking(host).ok()?.iter().map(|address| address.ip()).collect(),
+        )
     };
     let listened = match host {
         "" => Vec::new(),
-        _ => resolve(host, port).ok_or_else(|| format!("failed to resolve listen host: {host}"))?,
+        _ => resolve(host).ok_or_else(|| format!("failed to resolve listen host: {host}"))?,
     };
     for endpoint in endpoints {
         let (target, target_port) = urls::split(endpoint)
             .ok_or_else(|| format!("error parsing endpoint {}", quote(endpoint.as_bytes())))?;
-        let found = resolve(target, target_port)
-            .ok_or_else(|| format!("failed to resolve endpoint host: {target}"))?;
+        let found = resolve(target).ok_or_else(|| format!("failed to resolve endpoint host: {target}"))?;
         if let Some(same) = found.iter().find(|found| port == target_port && listened.contains(found)) {
             return Err(format!(
                 "SRV or endpoint ({target}:{port}->{same}:{port}) should not resolve to the gateway listen addr ({listen_addr})"
@@ -142,20 +145,13 @@ impl Gateway {
     async fn accept(self: Arc<Self>, listener: &Listener, reactors: &Reactors) {
         tokio::spawn(self.clone().watch_lost());
         loop {
-            match listener.accept().await.and_then(Stream::detach) {
-                Ok(client) => {
-                    let gateway = self.clone();
-                    reactors.pick().spawn(async move {
-                        if let Ok(client) = client.attach() {
-                            gateway.forward(client).await;
-                        }
-                    });
+            let client = listener.accept().await;
+            let (gateway, seat, client) = (self.clone(), client.seat(), client.detach());
+            reactors.pick().spawn(seat.until_evicted(async move {
+                if let Ok(client) = client.and_then(socket::Detached::attach) {
+                    gateway.forward(client).await;
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a client");
-                    sleep(ACCEPT_PAUSE).await;
-                }
-            }
+            }));
         }
     }
 
@@ -167,17 +163,13 @@ impl Gateway {
         remotes.find(|remote| remote.is_active.load(Ordering::Relaxed))
     }
 
-    async fn forward(&self, mut client: Stream) {
+    async fn forward(&self, client: Stream) {
         while let Some(remote) = self.pick() {
             match connect(&remote.address).await {
-                Ok(mut server) => {
-                    // An error of either side closes both.
-                    copy_bidirectional(&mut client, &mut server).await.ok();
-                    return;
-                }
+                Ok(server) => return relay(client, server).await,
                 Err(error) => {
                     remote.is_active.store(false, Ordering::Relaxed);
-                    tracing::warn!(
+                    warn_throttled!(
                         address = remote.address,
                         interval = format_duration(self.retry_delay),
                         error,
@@ -211,11 +203,23 @@ impl Gateway {
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
-    let connected = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(connected) => connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream)),
-        Err(_) => return Err(format!("dial tcp {address}: i/o timeout")),
+    socket::dial(address, CONNECT_TIMEOUT, Options::GATEWAY).await.map_err(|error| error.to_string())
+}
+
+/// Copies in both directions until the server closes or either side fails. A client that has only finished sending still
+/// gets its response.
+async fn relay(client: Stream, mut server: TcpStream) {
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+        (split(client), server.split());
+    let requests = async {
+        if copy(&mut from_client, &mut to_server).await.is_ok() && to_server.shutdown().await.is_ok() {
+            pending::<()>().await;
+        }
     };
-    connected.map_err(|error| format!("dial tcp {address}: connect: {}", go_text(&error)))
+    tokio::select! {
+        () = requests => {}
+        _ = copy(&mut from_server, &mut to_client) => {}
+    }
 }
 
 #[cfg(test)]
@@ -225,8 +229,7 @@ mod tests {
     #[test]
     fn a_gateway_needs_endpoints_other_than_itself() {
         let checked = |endpoints: &[&str]| {
-            let endpoints: Vec<String> =
-                endpoints.iter().map(|text| without_scheme(text).to_owned()).collect();
+            let endpoints: Vec<String> = endpoints.iter().map(|text| without_scheme(text)).collect();
             check("127.0.0.1:23790", &endpoints)
         };
         assert_eq!(checked(&["http://127.0.0.1:2379", "[::1]:23790"]), Ok(()));

@@ -28,6 +28,7 @@ use detcd_runtime_tokio::{
     http::{self, Handler, Limits, ProxyMetrics},
     profile,
     reload::{Reload, Reloader},
+    socket::{self, Budget, Listener, Options, Port},
     stop::{Stopping, stop},
     threads::Reactors,
     tls::{self, ClientFiles, Security, Suites, Tls, Versions, common_name, is_suite, self_signed},
@@ -164,6 +165,7 @@ impl StartArgs {
         let versions = self.check()?;
         start_log(if self.debug { "debug" } else { "info" })?;
         raise_open_files_limit();
+        Budget::of_grpc_proxy(socket::descriptor_limit()).install();
         if self.enable_pprof {
             profile::start();
         }
@@ -171,7 +173,7 @@ impl StartArgs {
             tracing::warn!("flag-name" = "experimental-leasing-prefix", "this flag has no effect");
         }
         let tls = self.server_tls(versions)?;
-        let listener = listen(&self.listen_addr)?;
+        let listener = listen(&self.listen_addr, Options::DEFAULT)?;
         tracing::info!(address = self.listen_addr, "listening for gRPC proxy client requests");
         let metrics_listener = self.listen_for_metrics(tls.as_ref())?;
         let reactors =
@@ -250,7 +252,7 @@ impl StartArgs {
                 ));
             }
         };
-        let listener = listen(address)?;
+        let listener = listen(&socket::unescape_zone(address), Options::DEFAULT)?;
         tracing::info!(address = url, "gRPC proxy listening for metrics");
         Ok(Some((listener, security)))
     }
@@ -358,8 +360,8 @@ impl StartArgs {
         let _reloader = Reloader::start(certificates).map_err(|error| error.to_string())?;
         let (_stop, stopping) = stop();
         let limits = self.limits();
-        let serve = |listener, security, handler, stopping: &Stopping| -> Result<(), String> {
-            let listener = tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?;
+        let serve = |listener, port, security, handler, stopping: &Stopping| -> Result<(), String> {
+            let listener = Listener::tcp(listener, port)?;
             tokio::spawn(http::serve(
                 listener,
                 security,
@@ -370,9 +372,9 @@ impl StartArgs {
             ));
             Ok(())
         };
-        serve(listener, security, Handler::other(service), &stopping)?;
+        serve(listener, Port::Client, security, Handler::other(service), &stopping)?;
         if let Some((listener, security)) = metrics_listener {
-            serve(listener, security, Handler::other(Arc::new(PagesOnly(pages))), &stopping)?;
+            serve(listener, Port::Metrics, security, Handler::other(Arc::new(PagesOnly(pages))), &stopping)?;
             tracing::info!("gRPC proxy server metrics URL serving");
         }
         let registering = members.clone();

@@ -96,7 +96,8 @@ impl KeptLink {
                 .keep_alive_while_idle(settings.pings_when_idle);
         }
         let tls = settings.tls.clone().filter(|_| is_secure);
-        let connector = Connector::new(tls, &address, settings.may_use_proxy);
+        let connector = Connector::new(tls, &address, settings.may_use_proxy)
+            .with_ping_timeout((!settings.ping_interval.is_zero()).then_some(settings.ping_timeout));
         let (state, broken) = (Mutex::new(State::Dialling), Notify::new());
         let link = Arc::new(Link { address, is_secure, state, broken, changed });
         let task = tokio::spawn(link.clone().keep_up(endpoint, connector)).abort_handle();

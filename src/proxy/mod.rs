@@ -24,8 +24,11 @@ use crate::{
     logging,
 };
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use detcd_runtime_tokio::{arguments::arguments, tls::go_text};
-use std::{ffi::OsString, io, net::TcpListener, process::ExitCode};
+use detcd_runtime_tokio::{
+    arguments::arguments,
+    socket::{self, Options},
+};
+use std::{ffi::OsString, net::TcpListener, process::ExitCode};
 use tokio::task::AbortHandle;
 
 /// etcd server
@@ -91,24 +94,7 @@ fn start_log(level: &str) -> Result<(), String> {
 }
 
 /// Binds `host:port`; without a host, all addresses. Errors have Go's texts.
-fn listen(address: &str) -> Result<TcpListener, String> {
-    if let Some((_, port)) = address.rsplit_once(':')
-        && port.parse::<u16>().is_err()
-    {
-        let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-        return Err(match is_number {
-            true => format!("listen tcp: address {port}: invalid port"),
-            false => format!("listen tcp: lookup tcp/{port}: unknown port"),
-        });
-    }
-    let bound = match address.strip_prefix(':') {
-        None => TcpListener::bind(address),
-        Some(port) => TcpListener::bind(format!("[::]:{port}"))
-            .or_else(|_| TcpListener::bind(format!("0.0.0.0:{port}"))),
-    };
-    let prepared = bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-    prepared.map_err(|error: io::Error| match error.kind() {
-        io::ErrorKind::InvalidInput => format!("listen tcp: address {address}: missing port in address"),
-        _ => format!("listen tcp {address}: bind: {}", go_text(&error)),
-    })
+fn listen(address: &str, options: Options) -> Result<TcpListener, String> {
+    let address = socket::listen_address(address).map_err(|why| format!("listen tcp: {why}"))?;
+    socket::bind(address, &[], options)
 }

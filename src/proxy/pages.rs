@@ -6,12 +6,12 @@ use detcd_runtime_tokio::{
     answer::{self, Answer},
     client_tls::ClientTls,
     http::ProxyMetrics,
-    socket::Stream,
+    socket::{self, Options, Stream},
 };
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpStream, UnixStream},
+    sync::Semaphore,
     time::timeout,
 };
 use tonic::{
@@ -23,6 +23,9 @@ use tonic::{
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limits the connections that fetch the metrics of a member: a client can have any number of requests in flight.
+static FETCHES: Semaphore = Semaphore::const_new(4);
 
 /// The key that health checks read.
 const KEY: &[u8] = b"a";
@@ -89,10 +92,11 @@ impl Pages {
     }
 
     async fn fetch(&self, link: &KeptLink, path: &str) -> io::Result<String> {
+        let _fetching = FETCHES.acquire().await;
         let host = link.address.server_name();
         let mut stream = match link.address.socket() {
-            Some(file) => Stream::Unix(UnixStream::connect(file).await?),
-            None => Stream::Tcp(TcpStream::connect(host).await?),
+            Some(file) => socket::dial_unix(file).await?,
+            None => Stream::Tcp(socket::dial(host, METRICS_TIMEOUT, Options::DEFAULT).await?),
         };
         if let Some(tls) = self.tls.as_ref().filter(|_| link.is_secure) {
             stream = tls.connect(host, &["http/1.1"], stream).await?;

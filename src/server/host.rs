@@ -12,7 +12,7 @@ use detcd_runtime_tokio::{
     net::{self, Dialer},
     stop::Stop,
 };
-use std::{pin::Pin, time::Duration};
+use std::{net::IpAddr, pin::Pin, time::Duration};
 use tokio::task::JoinHandle;
 
 pub const FILES: Files = Files { system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE };
@@ -43,8 +43,26 @@ impl Host for Machine {
     }
 
     fn are_same_urls(&self, one: &[String], other: &[String]) -> bool {
-        urls::same(one, other)
+        urls::same(one, other).unwrap_or(false)
     }
+}
+
+/// With the feature gate `SetMemberLocalAddr`, the first advertised peer address that other machines can reach.
+pub fn source_address(settings: &Settings) -> Option<IpAddr> {
+    if !settings.gates.sets_member_local_addr {
+        return None;
+    }
+    let hosts = settings.advertise_peer_urls.iter().filter_map(|url| urls::split(urls::authority(url)));
+    let mut addresses = hosts.filter_map(|(host, _)| host.parse::<IpAddr>().ok());
+    let found = addresses.find(|address| !address.is_loopback() && !address.is_unspecified());
+    match found {
+        Some(address) => tracing::info!(LocalAddr = %address, "setting member local address"),
+        None => tracing::warn!(
+            "advertise-peer-urls" = ?settings.advertise_peer_urls,
+            "unable to set a member local address due to lack of suitable local addresses"
+        ),
+    }
+    found
 }
 
 pub fn flags<'a>(settings: &'a Settings, archive_restore: Option<&'a ArchiveRestore>) -> Flags<'a> {

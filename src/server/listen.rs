@@ -4,21 +4,16 @@ use crate::{
     urls::{self, is_secure},
 };
 use detcd_runtime_tokio::{
-    socket::{self, Listener},
-    threads::Reactors,
+    socket::{self, Listener, Options, Port},
     tls::{Security, Tls},
 };
 use std::{
     collections::BTreeMap,
-    io,
     net::{SocketAddr, TcpListener},
     path::PathBuf,
     sync::Arc,
 };
-use tokio::{net::TcpSocket, runtime::Handle};
-
-/// Length of the accept queue; the system's limit may be lower.
-const BACKLOG: u32 = 4096;
+use tokio::runtime::Handle;
 
 /// A bound TCP socket.
 pub struct BoundSocket {
@@ -26,9 +21,10 @@ pub struct BoundSocket {
     pub security: Security,
 }
 
-/// A socket without TLS.
+/// A socket without TLS that a test has bound.
 impl From<TcpListener> for BoundSocket {
     fn from(socket: TcpListener) -> BoundSocket {
+        Options::DEFAULT.apply(&socket).expect("a TCP socket has these options");
         BoundSocket { socket, security: Security::Plain }
     }
 }
@@ -44,14 +40,19 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    pub fn bind(settings: &Settings, reactors: &Reactors) -> Result<Listeners, String> {
-        let _inside = reactors.first().enter();
+    pub fn bind(settings: &Settings) -> Result<Listeners, String> {
         let certificates = Certificates::open(settings)?;
         let Settings { listen_peer_urls, listen_client_urls, listen_client_http_urls, .. } = settings;
         let reuse_port = settings.reuse_port;
         if reuse_port {
             tracing::info!("reuse-address" = true, "reuse-port" = reuse_port, "configuring socket options");
         }
+        let lists =
+            [listen_peer_urls, listen_client_urls, listen_client_http_urls, &settings.listen_metrics_urls];
+        let all: Vec<String> = lists.into_iter().flatten().cloned().collect();
+        let all = urls::addresses(&all).map_err(|why| format!("listen tcp: {why}"))?;
+        let options = Options { reuse_port, ..Options::DEFAULT };
+        let bind = |urls, tls| bind(urls, tls, &all, options);
         tracing::info!("listen-peer-urls" = ?listen_peer_urls, "configuring peer listeners");
         let tls = certificates.peer.as_ref();
         for url in listen_peer_urls {
@@ -63,7 +64,7 @@ impl Listeners {
             }
             warn_of_unused(url, tls, settings.tls.peer.client_cert_auth, "peer");
         }
-        let peer = bind(listen_peer_urls, tls, reuse_port)?;
+        let peer = bind(listen_peer_urls, tls)?;
         tracing::info!("listen-client-urls" = ?listen_client_urls, "configuring client listeners");
         let tls = certificates.client.as_ref();
         for url in listen_client_urls.iter().chain(listen_client_http_urls) {
@@ -79,15 +80,15 @@ impl Listeners {
                 "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
             ));
         }
-        let client = bind(listen_client_urls, tls, reuse_port)?;
-        let client_http = bind(listen_client_http_urls, tls, reuse_port)?;
+        let client = bind(listen_client_urls, tls)?;
+        let client_http = bind(listen_client_http_urls, tls)?;
         if settings.listen_metrics_urls.iter().any(|url| is_secure(url)) && tls.is_none() {
             return Err(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
                     .to_string(),
             );
         }
-        let metrics = bind(&settings.listen_metrics_urls, tls, reuse_port)?;
+        let metrics = bind(&settings.listen_metrics_urls, tls)?;
         Ok(Listeners { peer, client, client_http, metrics, certificates })
     }
 }
@@ -118,17 +119,18 @@ fn warn_of_unused(url: &str, tls: Option<&Arc<Tls>>, client_cert_auth: bool, sid
 }
 
 /// Binds the TCP addresses of these URLs. `sockets` binds Unix sockets, which exist only while the member runs.
-fn bind(urls: &[String], tls: Option<&Arc<Tls>>, reuse_port: bool) -> Result<Vec<BoundSocket>, String> {
-    let trouble = |error: io::Error| format!("cannot listen on {}: {error}", urls.join(","));
+fn bind(
+    urls: &[String],
+    tls: Option<&Arc<Tls>>,
+    all: &[SocketAddr],
+    options: Options,
+) -> Result<Vec<BoundSocket>, String> {
     let (secure, plain): (Vec<String>, Vec<String>) = urls.iter().cloned().partition(|url| is_secure(url));
-    let secure = urls::addresses(&secure).map_err(trouble)?;
-    let plain = urls::addresses(&plain).map_err(trouble)?;
+    let secure = urls::addresses(&secure)?;
+    let plain = urls::addresses(&plain)?;
     let mut places = Vec::new();
-    for address in urls::addresses(urls).map_err(trouble)? {
-        let socket = listen(address, reuse_port).map_err(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => format!("listen tcp {address}: bind: address already in use"),
-            _ => format!("listen tcp {address}: {error}"),
-        })?;
+    for address in urls::addresses(urls)? {
+        let socket = socket::bind(address, all, options)?;
         let security = match tls.filter(|_| secure.contains(&address)) {
             None => Security::Plain,
             Some(tls) if plain.contains(&address) => Security::Either(tls.clone()),
@@ -139,37 +141,32 @@ fn bind(urls: &[String], tls: Option<&Arc<Tls>>, reuse_port: bool) -> Result<Vec
     Ok(places)
 }
 
-fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Permits a restart while old connections are in TIME_WAIT.
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(reuse_port)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)?.into_std()
-}
-
 /// Binds the Unix sockets among these URLs, and registers them with this reactor.
 pub fn sockets(
     urls: &[String],
     tls: Option<&Arc<Tls>>,
+    port: Port,
     reactor: &Handle,
 ) -> Result<Vec<(Listener, Security)>, String> {
     let _inside = reactor.enter();
     let files: BTreeMap<PathBuf, bool> = urls.iter().filter_map(|url| socket::unix_path(url)).collect();
     let bind = |(file, is_secure): (&PathBuf, &bool)| {
         let security = tls.filter(|_| *is_secure).cloned().map_or(Security::Plain, Security::Tls);
-        Ok((Listener::unix(file, BACKLOG)?, security))
+        Ok((Listener::unix(file, port)?, security))
     };
     files.iter().map(bind).collect()
 }
 
 /// The bound TCP sockets, registered with this reactor.
-pub fn asynchronous(places: &[BoundSocket], reactor: &Handle) -> Result<Vec<(Listener, Security)>, String> {
+pub fn asynchronous(
+    places: &[BoundSocket],
+    port: Port,
+    reactor: &Handle,
+) -> Result<Vec<(Listener, Security)>, String> {
     let _inside = reactor.enter();
     let asynchronous = |place: &BoundSocket| {
-        let listener = place.socket.try_clone()?;
-        listener.set_nonblocking(true)?;
-        Ok((tokio::net::TcpListener::from_std(listener)?.into(), place.security.clone()))
+        let socket = place.socket.try_clone().map_err(|error| error.to_string())?;
+        Ok((Listener::tcp(socket, port)?, place.security.clone()))
     };
-    places.iter().map(asynchronous).collect::<io::Result<_>>().map_err(|error| error.to_string())
+    places.iter().map(asynchronous).collect()
 }

@@ -11,7 +11,7 @@ use crate::{
     proxy,
 };
 use detcd_runtime_tokio::{
-    arguments, profile,
+    arguments, profile, socket,
     threads::{self, Reactors},
 };
 use listen::Listeners;
@@ -95,6 +95,16 @@ pub fn main(args: &[String]) -> ExitCode {
             None => tracing::warn!("flag-name" = flag.name, "{}", flag.help),
         }
     }
+    raise_open_files_limit();
+    if socket::descriptor_limit() <= socket::RESERVE_MIN {
+        tracing::error!(
+            fatal = true,
+            limit = socket::descriptor_limit(),
+            "recommended-limit" = socket::RESERVE_MIN,
+            "file descriptor limit of etcd process is too low; please set higher"
+        );
+        return ExitCode::FAILURE;
+    }
     settings.advertise_default_host();
     match serve(&settings) {
         Ok(()) => ExitCode::SUCCESS,
@@ -135,7 +145,6 @@ fn note_environment(environment: Result<Environment, EnvironmentError>) -> bool 
 }
 
 fn serve(settings: &Settings) -> Result<(), String> {
-    raise_open_files_limit();
     if settings.observation.enable_pprof {
         profile::start();
         tracing::info!(path = "/debug/pprof", "pprof is enabled");
@@ -162,7 +171,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
     }
     let reactors =
         Arc::new(Reactors::start(Reactors::count_for_this_machine()).map_err(|error| error.to_string())?);
-    let listeners = Listeners::bind(settings, &reactors)?;
+    let listeners = Listeners::bind(settings)?;
     let first = reactors.first().clone();
     first.block_on(async {
         let notifier = Arc::new(Notifier::from_environment());

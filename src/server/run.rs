@@ -24,7 +24,9 @@ use detcd_runtime_tokio::{
     observe::Observers,
     recorder::Recorder,
     reload::{Reload, Reloader},
-    serve_peers, stop,
+    serve_peers,
+    socket::Port,
+    stop,
     threads::Reactors,
 };
 use std::{
@@ -77,6 +79,7 @@ pub async fn start(
         tls: peer_tls.cloned(),
         read_timeout: settings.raft_read_timeout,
         write_timeout: settings.raft_write_timeout,
+        source: host::source_address(settings),
         ..Dialer::from(wait_max)
     });
     let archiving = settings.archive.as_ref().map(Archive::archiving).transpose()?;
@@ -94,10 +97,12 @@ pub async fn start(
         }
         observers = settings.observation.observers(reactors.first())?;
         // Needs the directory's lock: binding replaces the sockets of a running member.
-        peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, reactors.consensus())?;
-        client_sockets = sockets(&settings.listen_client_urls, client_tls, reactors.first())?;
-        client_http_sockets = sockets(&settings.listen_client_http_urls, client_tls, reactors.first())?;
-        metrics_sockets = sockets(&settings.listen_metrics_urls, client_tls, reactors.first())?;
+        peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, Port::Peer, reactors.consensus())?;
+        client_sockets = sockets(&settings.listen_client_urls, client_tls, Port::Client, reactors.first())?;
+        client_http_sockets =
+            sockets(&settings.listen_client_http_urls, client_tls, Port::Client, reactors.first())?;
+        metrics_sockets =
+            sockets(&settings.listen_metrics_urls, client_tls, Port::Metrics, reactors.first())?;
         // The import needs the lock of this file, which the member takes over afterwards.
         disk.release_backend();
         Ok(disk)
@@ -109,7 +114,7 @@ pub async fn start(
         net::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
     let mut peers = Vec::new();
     for (listener, security) in
-        asynchronous(&listeners.peer, reactors.consensus())?.into_iter().chain(peer_sockets)
+        asynchronous(&listeners.peer, Port::Peer, reactors.consensus())?.into_iter().chain(peer_sockets)
     {
         let address = listener.to_string();
         peers.push((
@@ -195,9 +200,10 @@ pub async fn start(
         handler.with_v2(v2.clone())
     };
     let client_listeners =
-        asynchronous(&listeners.client, reactors.first())?.into_iter().chain(client_sockets);
-    let http_listeners =
-        asynchronous(&listeners.client_http, reactors.first())?.into_iter().chain(client_http_sockets);
+        asynchronous(&listeners.client, Port::Client, reactors.first())?.into_iter().chain(client_sockets);
+    let http_listeners = asynchronous(&listeners.client_http, Port::Client, reactors.first())?
+        .into_iter()
+        .chain(client_http_sockets);
     let is_split = !settings.listen_client_http_urls.is_empty();
     let for_clients = if is_split { Traffic::Grpc } else { Traffic::All };
     let all = client_listeners.map(|listener| (listener, for_clients));
@@ -245,7 +251,7 @@ pub async fn start(
         }));
     }
     for (listener, security) in
-        asynchronous(&listeners.metrics, reactors.first())?.into_iter().chain(metrics_sockets)
+        asynchronous(&listeners.metrics, Port::Metrics, reactors.first())?.into_iter().chain(metrics_sockets)
     {
         tracing::info!(address = %listener, "serving metrics");
         let (handler, connection_reactors) = (handler(Kind::Metrics), reactors.clone());

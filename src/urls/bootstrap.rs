@@ -1,7 +1,15 @@
 //! Bootstrapping a cluster from `--initial-cluster`.
 use crate::urls;
 use detcd_core::{Member, MemberId};
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+/// Maximum wait for this member's name to resolve, as in etcd: an orchestrator can publish it after the start.
+const RESOLVE_WAIT: Duration = Duration::from_secs(30);
+const RESOLVE_RETRY: Duration = Duration::from_secs(1);
 
 /// The members of a new cluster, ascending by ID. Errors have etcd's texts.
 pub fn members(
@@ -47,18 +55,29 @@ fn check_own_urls(name: &str, members: &[Member], advertise_peer_urls: &[String]
         .iter()
         .find(|member| member.name == name)
         .expect("`listed` checks that this member is in the list");
-    if urls::same(&me.peer_urls, advertise_peer_urls) {
-        return Ok(());
-    }
+    let begun = Instant::now();
+    let unresolved = loop {
+        match urls::same(&me.peer_urls, advertise_peer_urls) {
+            Ok(true) => return Ok(()),
+            Ok(false) => break String::new(),
+            Err(error) if begun.elapsed() >= RESOLVE_WAIT => break format!(" ({error})"),
+            Err(error) => tracing::warn!(error, "retry-interval" = "1s", "failed to resolve URL Host"),
+        }
+        sleep(RESOLVE_RETRY);
+    };
     let named =
         |urls: &[String]| urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
     let (theirs, ours) = (named(&me.peer_urls), advertise_peer_urls.join(","));
     Err(match me.peer_urls.iter().all(|url| advertise_peer_urls.contains(url)) {
         true => {
-            format!("--initial-advertise-peer-urls has {ours} but missing from --initial-cluster={theirs}")
+            format!(
+                "--initial-advertise-peer-urls has {ours} but missing from --initial-cluster={theirs}{unresolved}"
+            )
         }
         false => {
-            format!("--initial-cluster has {theirs} but missing from --initial-advertise-peer-urls={ours}")
+            format!(
+                "--initial-cluster has {theirs} but missing from --initial-advertise-peer-urls={ours}{unresolved}"
+            )
         }
     })
 }

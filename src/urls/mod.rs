@@ -2,10 +2,10 @@
 pub mod bootstrap;
 
 use detcd_core::urls::BadUrl;
+use detcd_runtime_tokio::{dns::Resolver, socket};
 use std::{
     collections::BTreeSet,
-    io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    net::{IpAddr, SocketAddr},
 };
 
 /// Parses comma-separated URLs: sorted, without duplicates, schemes in lowercase.
@@ -34,12 +34,7 @@ pub fn authority(url: &str) -> &str {
 
 /// Host, without the brackets of an IPv6 address, and port.
 pub fn split(authority: &str) -> Option<(&str, u16)> {
-    let (host, port) = authority.rsplit_once(':')?;
-    let host = match host.strip_prefix('[') {
-        Some(inner) => inner.strip_suffix(']')?,
-        None if host.contains(':') => return None,
-        None => host,
-    };
+    let (host, port) = socket::split_host_port(authority)?;
     Some((host, port.parse().ok()?))
 }
 
@@ -65,31 +60,38 @@ fn is_socket(url: &str) -> bool {
         .any(|scheme| url.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case(scheme)))
 }
 
-/// The addresses to bind, without duplicates and Unix sockets. `localhost` means its first address.
-pub fn addresses(urls: &[String]) -> io::Result<Vec<SocketAddr>> {
+/// The addresses to bind, without duplicates and Unix sockets. A name means its first IPv4 address, if it has any.
+pub fn addresses(urls: &[String]) -> Result<Vec<SocketAddr>, String> {
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for url in urls.iter().filter(|url| !is_socket(url)) {
-        let mut found: Vec<SocketAddr> = authority(url).to_socket_addrs()?.collect();
-        // Go prefers IPv4.
-        found.sort_by_key(SocketAddr::is_ipv6);
-        if let Some(address) = found.first().filter(|address| !addresses.contains(address)) {
-            addresses.push(*address);
+        let address = socket::listen_address(&socket::unescape_zone(authority(url)))?;
+        if !addresses.contains(&address) {
+            addresses.push(address);
         }
     }
     Ok(addresses)
 }
 
-/// Whether two lists resolve to the same addresses. Resolves names only if the texts differ.
-pub fn same(one: &[String], other: &[String]) -> bool {
-    let places = |urls: &[String]| -> Option<BTreeSet<SocketAddr>> {
-        let mut places = BTreeSet::new();
-        for url in urls {
-            places.extend(authority(url).to_socket_addrs().ok()?);
-        }
-        Some(places)
+/// Whether each URL of either list shares an address with a URL of the other list. Resolves names only if the texts differ,
+/// and fails if a lookup fails.
+pub fn same(one: &[String], other: &[String]) -> Result<bool, String> {
+    if one == other || one.len() != other.len() || one.iter().chain(other).all(|url| is_socket(url)) {
+        return Ok(one == other);
+    }
+    let resolve = |url: &String| -> Result<BTreeSet<String>, String> {
+        let authority = socket::unescape_zone(authority(url));
+        let Some((host, port)) = split(&authority).filter(|_| !is_socket(url)) else {
+            return Ok(BTreeSet::from([url.clone()]));
+        };
+        let found = Resolver::of_system().addresses_blocking(host)?;
+        Ok(found.iter().map(|address| format!("{} {port}", address.ip().to_canonical())).collect())
     };
-    one == other
-        || (one.len() == other.len() && places(one).is_some_and(|places_of| places(other) == Some(places_of)))
+    let [one, other] = [one, other].map(|urls| urls.iter().map(resolve).collect::<Result<Vec<_>, _>>());
+    let (one, other) = (one?, other?);
+    let covers = |these: &[BTreeSet<String>], those: &[BTreeSet<String>]| {
+        these.iter().all(|this| those.iter().any(|that| !this.is_disjoint(that)))
+    };
+    Ok(covers(&one, &other) && covers(&other, &one))
 }
 
 #[cfg(test)]
@@ -128,6 +130,10 @@ mod tests {
     #[test]
     fn urls_are_compared_by_address() {
         let of = |text| parse(text).unwrap();
+        let same = |one: &[String], other: &[String]| same(one, other).unwrap();
+        // The name may have an IPv6 address too.
+        assert!(same(&of("http://localhost:1"), &of("http://127.0.0.1:1")));
+        assert!(same(&of("http://[fe80::1%25lo]:1"), &of("http://[FE80:0::1%25lo]:1")));
         assert!(same(&of("http://127.0.0.1:1"), &of("http://127.0.0.1:1")));
         assert!(!same(&of("http://127.0.0.1:1"), &of("http://127.0.0.1:2")));
         assert!(!same(&of("http://127.0.0.1:1,http://127.0.0.1:2"), &of("http://127.0.0.1:1")));

@@ -3,16 +3,8 @@ use super::{
     expiring::Expiring,
     serve::{Handler, Limits, serve_connection},
 };
-use crate::{
-    Running,
-    log::log,
-    socket::{Listener, Stream},
-    stop::Stopping,
-    threads::Reactors,
-    tls::Security,
-};
-use detcd_driver::Level;
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use crate::{Running, socket::Listener, stop::Stopping, threads::Reactors, tls::Security};
+use std::{convert::Infallible, sync::Arc};
 use tokio::sync::mpsc;
 
 /// Serves clients until the server stops; resolves when every connection has ended.
@@ -54,29 +46,22 @@ async fn accept(
             accepted = listener.accept() => accepted,
             () = draining.drained() => break,
         };
-        match accepted.and_then(Stream::detach) {
-            Ok(stream) => {
-                let (handler, mut stopping, alive) = (handler.clone(), stopping.clone(), alive.clone());
-                let security = security.clone();
-                reactors.pick().spawn(async move {
-                    if let Ok(stream) = stream.attach() {
-                        let secured = tokio::select! {
-                            secured = security.secure(stream) => secured,
-                            () = stopping.drained() => None,
-                        };
-                        if let Some(stream) = secured {
-                            Expiring::new(serve_connection(stream, handler, stopping, limits)).await;
-                        }
-                    }
-                    drop(alive);
-                });
+        let seat = accepted.seat();
+        let Ok(stream) = accepted.detach() else { continue };
+        let (handler, mut stopping, alive) = (handler.clone(), stopping.clone(), alive.clone());
+        let security = security.clone();
+        reactors.pick().spawn(seat.until_evicted(async move {
+            if let Ok(stream) = stream.attach() {
+                let secured = tokio::select! {
+                    secured = security.secure(stream) => secured,
+                    () = stopping.drained() => None,
+                };
+                if let Some(stream) = secured {
+                    Expiring::new(serve_connection(stream, handler, stopping, limits)).await;
+                }
             }
-            Err(error) => {
-                log(Level::Warn, format_args!("cannot accept a client: {error}"));
-                // The process may be out of file descriptors; closing connections return them.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        }
+            drop(alive);
+        }));
     }
     drop(listener);
     drop(alive);

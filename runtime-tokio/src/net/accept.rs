@@ -4,9 +4,11 @@ use super::{
     placement::{Placement, Threads},
     serve::{PeerFront, serve_connection},
 };
-use crate::{log::log, socket::Listener, stop::Stopping, tls::Security};
-use detcd_driver::Level;
-use std::time::Duration;
+use crate::{
+    socket::{Detached, Listener},
+    stop::Stopping,
+    tls::Security,
+};
 
 /// Serves peers until the server stops, then closes every connection.
 pub async fn serve(
@@ -23,25 +25,22 @@ pub async fn serve(
             () = stopping.cut() => return,
         };
         // While the member starts, another thread polls this loop. Raft's sockets must not depend on a reactor.
-        let registered = accepted.and_then(|stream| {
+        let registered = {
             let _consensus = threads.consensus.enter();
-            stream.detach()?.attach()
-        });
-        let stream = match registered {
-            Ok(stream) => stream,
-            Err(error) => {
-                // The process may be out of file descriptors, or the peer disconnected; the listener stays usable.
-                log(Level::Warn, format_args!("cannot accept a peer: {error}"));
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                continue;
-            }
+            accepted.detach().and_then(Detached::attach)
         };
+        let Ok(stream) = registered else { continue };
         let (opening, stopping) = (opening.clone(), stopping.clone());
         let security = security.clone();
         let placement = Placement::new(threads.clone());
-        placement.clone().spawn(Box::pin(async move {
+        placement.clone().spawn(Box::pin(stream.seat().until_evicted(async move {
             let Some(stream) = security.secure(stream).await else { return };
             serve_connection(stream, opening, placement, stopping).await;
-        }));
+        })));
     }
+}
+
+/// Whether a path belongs to Raft's links, whose connections are never evicted.
+pub(super) fn is_link(path: &str) -> bool {
+    path == "/raft" || path.starts_with("/raft/")
 }

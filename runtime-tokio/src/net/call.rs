@@ -35,7 +35,6 @@ pub const NOT_READY: &str = ClientError::LearnerNotReady.text();
 /// Sends one request. Lease calls are frequent and can be repeated, so they reuse connections.
 pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
     let url = net.url(peer).ok_or(CallFailed::Unreachable)?;
-    let idle = net.transport().wire().idle_calls(peer).unwrap_or_default();
     let lost = |_: ConnectionError| CallFailed::Unreachable;
     // A promotion returns once it is applied; its caller has a timeout of its own.
     let wait_max = match call {
@@ -44,20 +43,14 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
         _ => net.read_timeout(),
     };
     let is_lease = matches!(call, PeerCall::KeepAlive(_) | PeerCall::Renew(_) | PeerCall::TimeToLive(_));
-    let mut kept = None;
-    while is_lease && let Some(mut connection) = idle.take(&url) {
-        if connection.is_usable().await {
-            kept = Some(connection);
-            break;
-        }
-    }
-    let mut connection = match kept {
-        Some(connection) => connection,
-        None => Connection::open(&url, net.dialer()).await.map_err(|_| {
-            net.transport().avoid_url(peer, &url);
-            CallFailed::Unreachable
-        })?,
+    let opened = match is_lease {
+        true => Connection::reuse(&url, net.dialer()).await,
+        false => Connection::open(&url, net.dialer()).await,
     };
+    let mut connection = opened.map_err(|_| {
+        net.transport().avoid_url(peer, &url);
+        CallFailed::Unreachable
+    })?;
     let (promotion, partial);
     let (method, path, body) = match &call {
         PeerCall::KeepAlive(request) => (Method::POST, "/leases", request.encode_to_vec()),
@@ -107,7 +100,7 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
     let body = Limited::new(answer.into_body(), bytes_max).collect();
     let body = tokio::time::timeout(net.read_timeout(), body).await.ok().and_then(Result::ok);
     if is_lease && body.is_some() {
-        idle.keep(connection, url);
+        connection.keep();
     }
     match status {
         StatusCode::OK | StatusCode::PRECONDITION_FAILED | StatusCode::BAD_REQUEST => {}

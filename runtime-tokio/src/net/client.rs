@@ -2,7 +2,7 @@
 use super::headers::Identity;
 use crate::{
     forward_proxy::{Proxies, Proxy},
-    socket::{self, Stream},
+    socket::{self, Budget, Options, Stream},
     tls::{self, Tls},
 };
 use bytes::Bytes;
@@ -14,12 +14,14 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use std::{
+    collections::BTreeMap,
     fmt, io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 use tokio::{
-    net::{TcpStream, UnixStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
     task::AbortHandle,
     time::timeout,
 };
@@ -61,27 +63,64 @@ impl From<hyper::Error> for ConnectionError {
 
 /// A connection to a peer. Dropping it closes it, also with a request in flight.
 pub struct Connection {
+    http: Http,
+    slot: Option<Slot>,
+}
+
+struct Http {
     requests: SendRequest<Full<Bytes>>,
     route: Route,
     _task: AbortOnDrop,
 }
 
-/// Connections to one peer that wait for another call, oldest first. There are never more than calls were in flight.
-#[derive(Default)]
-pub struct IdleConnections(Mutex<Vec<(Connection, String, Instant)>>);
+/// The connections for calls, by peer URL. Clients decide how many calls there are, so their connections need a limit.
+#[derive(Clone)]
+pub struct Pools {
+    capacity: usize,
+    by_url: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
+}
 
-impl IdleConnections {
-    /// The most recently used connection to this URL. etcd closes a connection that was idle for [`TIMEOUT`].
-    pub fn take(&self, url: &str) -> Option<Connection> {
-        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let expired =
-            idle.partition_point(|(_, _, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
-        idle.drain(..expired);
-        std::iter::from_fn(|| idle.pop()).find(|(_, to, _)| to == url).map(|(connection, ..)| connection)
+/// Busy and idle connections together never exceed the capacity.
+struct Pool {
+    /// A permit for each busy connection.
+    slots: Arc<Semaphore>,
+    /// Oldest first.
+    idle: Mutex<Vec<(Http, Instant)>>,
+}
+
+struct Slot {
+    pool: Arc<Pool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Pools {
+    pub fn new(capacity: usize) -> Pools {
+        Pools { capacity, by_url: Arc::default() }
     }
 
-    pub fn keep(&self, connection: Connection, url: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((connection, url, Instant::now()));
+    async fn slot(&self, url: &str) -> Slot {
+        let pool = {
+            let mut by_url = self.by_url.lock().unwrap_or_else(PoisonError::into_inner);
+            by_url.retain(|_, pool| !pool.idle().is_empty() || Arc::strong_count(pool) > 1);
+            let new = || Pool { slots: Arc::new(Semaphore::new(self.capacity)), idle: Mutex::default() };
+            by_url.entry(url.to_string()).or_insert_with(|| Arc::new(new())).clone()
+        };
+        let permit = pool.slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+        Slot { pool, _permit: permit }
+    }
+}
+
+impl Pool {
+    /// The idle connections that are young enough: etcd closes a connection that was idle for [`TIMEOUT`].
+    fn idle(&self) -> MutexGuard<'_, Vec<(Http, Instant)>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let expired = idle.partition_point(|(_, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
+        idle.drain(..expired);
+        idle
+    }
+
+    fn take_newest(&self) -> Option<Http> {
+        self.idle().pop().map(|(http, _)| http)
     }
 }
 
@@ -132,12 +171,23 @@ pub struct Dialer {
     pub read_timeout: Duration,
     /// A stream whose queue stays full for this long is closed; the peer dials again.
     pub write_timeout: Duration,
+    /// The source address of the connections; `None` leaves it to the kernel.
+    pub source: Option<IpAddr>,
+    pub pools: Pools,
 }
 
 /// A dialer without certificates and with the default timeouts.
 impl From<Duration> for Dialer {
     fn from(wait_max: Duration) -> Dialer {
-        Dialer { wait_max, tls: None, server_name: None, read_timeout: TIMEOUT, write_timeout: TIMEOUT }
+        Dialer {
+            wait_max,
+            tls: None,
+            server_name: None,
+            read_timeout: TIMEOUT,
+            write_timeout: TIMEOUT,
+            source: None,
+            pools: Pools::new(Budget::installed().calls_per_peer),
+        }
     }
 }
 
@@ -149,29 +199,30 @@ impl Dialer {
         let url = &detcd_core::urls::normal(url);
         let mut relay = None;
         let (stream, host, is_secure) = if let Some((file, is_secure)) = socket::unix_path(url) {
-            let stream = self.within(UnixStream::connect(file)).await?;
-            (Stream::Unix(stream), "localhost", is_secure)
+            (self.within(socket::dial_unix(&file)).await?, "localhost".to_string(), is_secure)
         } else {
             let (scheme, authority) = url.split_once("://").ok_or_else(bad)?;
             let is_secure = scheme == "https";
             if !is_secure && scheme != "http" {
                 return Err(bad());
             }
-            let authority = authority.split('/').next().unwrap_or(authority);
-            let proxies = Proxies::of_environment();
+            let authority = &*socket::unescape_zone(authority.split('/').next().unwrap_or(authority));
+            let (proxies, wait_max) = (Proxies::of_environment(), self.wait_max);
+            let options = Options { source: self.source, ..Options::DEFAULT };
             let stream = match (proxies.for_secure(authority), proxies.for_plain(authority)) {
-                (Some(proxy), _) if is_secure => self.within(proxy.tunnel(authority)).await?,
-                (_, Some(proxy)) if !is_secure => self.within(relay.insert(proxy).connect()).await?,
-                _ => self.within(TcpStream::connect(authority)).await?,
+                (Some(proxy), _) if is_secure => {
+                    self.within(proxy.tunnel(authority, wait_max, options)).await?
+                }
+                (_, Some(proxy)) if !is_secure => relay.insert(proxy).connect(wait_max, options).await?,
+                _ => socket::dial(authority, wait_max, options).await?,
             };
-            stream.set_nodelay(true)?;
-            (Stream::Tcp(stream), authority, is_secure)
+            (Stream::Tcp(stream), socket::without_zone(authority).into_owned(), is_secure)
         };
-        let route = Route { host: HeaderValue::try_from(host).map_err(|_| bad())?, relay };
+        let route = Route { host: HeaderValue::try_from(&host).map_err(|_| bad())?, relay };
         match is_secure {
             // etcd's peers use HTTP/1.1, and name no protocol.
             true => {
-                let name = self.server_name.as_deref().unwrap_or(host);
+                let name = self.server_name.as_deref().unwrap_or(&host);
                 Ok((self.within(self.tls_client()?.connect(name, &[], stream)).await?, route))
             }
             false => Ok((stream, route)),
@@ -193,16 +244,50 @@ impl Dialer {
 }
 
 impl Connection {
+    /// Opens a new connection for a call. Waits while the peer has its limit of connections for calls.
     pub async fn open(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        Connection::dial(url, dialer, Connection::slot(url, dialer).await?).await
+    }
+
+    /// Like [`Connection::open`], but prefers an idle connection. The peer may be closing that, so the call must be
+    /// safe to repeat.
+    pub async fn reuse(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        let slot = Connection::slot(url, dialer).await?;
+        while let Some(mut http) = slot.pool.take_newest() {
+            if http.requests.ready().await.is_ok() {
+                return Ok(Connection { http, slot: Some(slot) });
+            }
+        }
+        Connection::dial(url, dialer, slot).await
+    }
+
+    /// Leaves the connection to the next [`Connection::reuse`]. Its response must have been read.
+    pub fn keep(self) {
+        if let Some(slot) = self.slot {
+            slot.pool.idle().push((self.http, Instant::now()));
+        }
+    }
+
+    async fn slot(url: &str, dialer: &Dialer) -> Result<Slot, ConnectionError> {
+        timeout(dialer.read_timeout, dialer.pools.slot(url)).await.map_err(|_| ConnectionError::Timeout)
+    }
+
+    async fn dial(url: &str, dialer: &Dialer, slot: Slot) -> Result<Connection, ConnectionError> {
+        slot.pool.idle().truncate(slot.pool.slots.available_permits());
+        Ok(Connection { slot: Some(slot), ..Connection::open_link(url, dialer).await? })
+    }
+
+    /// Opens a connection for Raft messages or probes. It never waits for calls: the number of peers bounds such links.
+    pub async fn open_link(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         let (stream, route) = dialer.dial(url).await?;
         let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // `request` reports the end of the connection.
         let task = tokio::spawn(async move { connection.await.ok() }).abort_handle();
-        Ok(Connection { requests, route, _task: AbortOnDrop(task) })
+        Ok(Connection { http: Http { requests, route, _task: AbortOnDrop(task) }, slot: None })
     }
 
     pub async fn is_usable(&mut self) -> bool {
-        self.requests.ready().await.is_ok()
+        self.http.requests.ready().await.is_ok()
     }
 
     pub async fn request(
@@ -217,11 +302,11 @@ impl Connection {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.headers_mut() = us.headers();
-        self.route.direct(&mut request, path)?;
+        self.http.route.direct(&mut request, path)?;
         for (name, value) in extra {
             request.headers_mut().insert(name.clone(), value.clone());
         }
-        Ok(timeout(wait_max, self.requests.send_request(request))
+        Ok(timeout(wait_max, self.http.requests.send_request(request))
             .await
             .map_err(|_| ConnectionError::Timeout)??)
     }

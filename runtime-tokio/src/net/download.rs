@@ -41,7 +41,7 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
     let message = match read_message(&mut body).await {
         Ok(message) => message,
         Err(why) => {
-            tracing::warn!(error = why.to_string(), "failed to decode Raft message");
+            crate::warn_throttled!(error = why.to_string(), "failed to decode Raft message");
             return text(StatusCode::BAD_REQUEST, &format!("failed to decode raft message ({why})"));
         }
     };

@@ -88,7 +88,7 @@ impl Net {
 
     /// Opens a connection for a stream, a post or a probe.
     pub(super) async fn connect(&self, url: &str) -> Result<Connection, ConnectionError> {
-        Connection::open(url, self.dialer()).await
+        Connection::open_link(url, self.dialer()).await
     }
 
     /// A request without a response for this long fails.

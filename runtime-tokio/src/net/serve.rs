@@ -54,13 +54,19 @@ pub(super) async fn serve_connection(
     mut stopping: Stopping,
 ) {
     let cut = Arc::new(Notify::new());
+    let seat = stream.seat();
     let service = service_fn(|request| {
         let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
-        let request = ReadToEnd::of(request);
+        let (request, seat) = (ReadToEnd::of(request), seat.clone());
         async move {
             placement.move_for(request.uri().path()).await;
             Ok::<_, Infallible>(match opening.wait(request.headers()).await {
-                Some((net, front)) => answer(net, front, cut, request).await,
+                Some((net, front)) => {
+                    let is_link = super::accept::is_link(request.uri().path());
+                    let is_ours = || net.identity().mismatch(request.headers()).is_none();
+                    let _request = seat.begin_request(is_link && is_ours());
+                    answer(net, front, cut, request).await
+                }
                 None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
             })
         }

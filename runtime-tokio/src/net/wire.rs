@@ -1,7 +1,7 @@
 //! The transport's [`Wire`]: a task for each request that this member makes, and a response body for each stream that it
 //! serves.
 use super::{
-    client::{AbortOnDrop, IdleConnections},
+    client::AbortOnDrop,
     dial,
     links::{Net, Shared},
     post::{self, KeptConnections},
@@ -52,7 +52,6 @@ struct Served {
 struct PeerConnections {
     _probe: Option<AbortOnDrop>,
     posts: Arc<KeptConnections>,
-    calls: Arc<IdleConnections>,
 }
 
 impl HttpWire {
@@ -82,10 +81,6 @@ impl HttpWire {
             return Poll::Pending;
         };
         Poll::Ready(arrival)
-    }
-
-    pub fn idle_calls(&self, peer: MemberId) -> Option<Arc<IdleConnections>> {
-        self.peers.get(&peer).map(|peer| peer.calls.clone())
     }
 
     /// Runs a task on the consensus thread. The transport is locked, so the task must not lock it when dropped.
@@ -156,8 +151,7 @@ impl Wire for HttpWire {
                     tracing::info!("remote-peer-id" = %peer, "remote-peer-urls" = ?urls, "added remote peer");
                 }
                 let _probe = self.spawn(|net| probe::probe(net, peer, meters.clone()));
-                self.peers
-                    .insert(peer, PeerConnections { _probe, posts: Arc::default(), calls: Arc::default() });
+                self.peers.insert(peer, PeerConnections { _probe, posts: Arc::default() });
             }
             Note::Removed => drop(self.peers.remove(&peer)),
             Note::StreamOpened { stream, url } => tracing::info!(

@@ -3,7 +3,7 @@ use crate::{
     Running,
     client_tls::ClientTls,
     forward_proxy::Proxies,
-    socket::Stream,
+    socket::{self, Options, Stream},
     tls::{ClientFiles, go_text},
 };
 use http::Uri;
@@ -14,7 +14,6 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
-use tokio::net::TcpStream;
 use tonic::{
     codegen::Service,
     transport::{Channel, Endpoint},
@@ -54,10 +53,11 @@ impl Route {
 
     async fn open(self) -> io::Result<TokioIo<Stream>> {
         let stream = match Proxies::of_environment().for_secure(&self.address) {
-            Some(proxy) => proxy.tunnel_for_grpc(&self.address).await?,
-            None => TcpStream::connect(&self.address).await?,
+            Some(proxy) => proxy.tunnel_for_grpc(&self.address, CONNECT_TIMEOUT, Options::DEFAULT).await?,
+            None => {
+                socket::dial(&socket::unescape_zone(&self.address), CONNECT_TIMEOUT, Options::DEFAULT).await?
+            }
         };
-        stream.set_nodelay(true)?;
         let stream = Stream::Tcp(stream);
         let Some(files) = &self.files else { return Ok(TokioIo::new(stream)) };
         let tls = match self.tls.get() {

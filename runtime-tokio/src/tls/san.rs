@@ -1,5 +1,6 @@
 //! Compares a peer's address with the names in its certificate, as etcd does on peer connections: a stolen certificate is
 //! of no use on another machine.
+use crate::dns::Resolver;
 use detcd_x509::Certificate;
 use std::net::IpAddr;
 
@@ -14,37 +15,19 @@ pub async fn check(certificate: &Certificate, address: IpAddr) -> Result<(), Str
         let valid: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")));
     }
-    let names = tokio::task::spawn_blocking(move || names_of(address)).await.unwrap_or_default();
+    let resolver = Resolver::of_system();
+    let names = resolver.names(address).await.unwrap_or_default();
     if names.iter().any(|name| dns_names.iter().any(|pattern| matches(pattern, name))) {
         return Ok(());
     }
     for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-        if let Ok(mut found) = tokio::net::lookup_host((name.as_str(), 0)).await
-            && found.any(|found| found.ip().to_canonical() == address)
+        if let Ok(found) = resolver.addresses(name).await
+            && found.iter().any(|found| found.ip().to_canonical() == address)
         {
             return Ok(());
         }
     }
     Err(format!("tls: \"{address}\" does not match any of DNSNames {dns_names:?}"))
-}
-
-/// The names of an address in the hosts file, or else in DNS.
-fn names_of(address: IpAddr) -> Vec<String> {
-    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-    let names: Vec<String> = names_in(&hosts, address).map(str::to_string).collect();
-    match names.is_empty() {
-        true => dns_lookup::lookup_addr(&address).into_iter().collect(),
-        false => names,
-    }
-}
-
-/// A hosts file can have several lines for an address, and several names in each.
-fn names_in(hosts: &str, address: IpAddr) -> impl Iterator<Item = &str> {
-    hosts.lines().flat_map(move |line| {
-        let mut words = line.split('#').next().unwrap_or_default().split_ascii_whitespace();
-        let is_for = words.next().and_then(|word| word.parse().ok()) == Some(address);
-        words.take_while(move |_| is_for)
-    })
 }
 
 /// Whether a name matches a pattern. A star stands for any number of labels here, as in etcd.
@@ -60,13 +43,6 @@ fn matches(pattern: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_address_has_several_names() {
-        let hosts = "127.0.0.1 localhost m1.test # m2.test\n::1 localhost\n\n127.0.0.1\tm3.test\n";
-        let names: Vec<&str> = names_in(hosts, IpAddr::from([127, 0, 0, 1])).collect();
-        assert_eq!(names, ["localhost", "m1.test", "m3.test"]);
-    }
 
     #[test]
     fn a_wildcard_covers_the_names_below_it() {

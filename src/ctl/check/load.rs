@@ -14,7 +14,6 @@ use tokio::task::{LocalSet, spawn_local};
 use super::STEP_TIMEOUT;
 use crate::cli::{Exit, write_err};
 use crate::client::{Client, Settings, Timeout};
-use crate::process::raise_open_files_limit;
 
 #[derive(Clone, Debug)]
 pub struct Load {
@@ -45,8 +44,6 @@ impl Load {
         settings: &Settings,
         feed: impl AsyncFnOnce(Sender<u64>),
     ) -> Result<Report, Exit> {
-        // Each client has a connection to every endpoint.
-        raise_open_files_limit();
         let mut clients = Vec::new();
         for _ in 0..self.clients {
             clients.push(Client::open(settings, Timeout::None).await?);

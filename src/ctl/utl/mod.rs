@@ -63,6 +63,7 @@ enum Command {
 
 /// Runs etcdutl. `args` starts with the program's name.
 pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
+    crate::process::raise_open_files_limit();
     let line = follow_cobra(Utl::command());
     let utl = match line
         .clone()

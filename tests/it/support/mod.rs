@@ -60,6 +60,8 @@ pub struct Member {
     log: PathBuf,
     pub client: String,
     child: Option<Child>,
+    /// The soft and the hard limit of file descriptors.
+    pub descriptors: Option<(u32, u32)>,
 }
 
 impl Member {
@@ -94,7 +96,7 @@ impl Member {
     pub fn start_with(&mut self, variables: &[(&str, &str)]) {
         assert!(self.child.is_none(), "already running");
         let log = std::fs::File::options().create(true).append(true).open(&self.log).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_etcd"))
+        let child = limited(env!("CARGO_BIN_EXE_etcd"), self.descriptors)
             .args(&self.args)
             .env_clear()
             .envs(variables.iter().copied())
@@ -251,6 +253,20 @@ impl Member {
     }
 }
 
+/// A command with a soft and a hard limit of file descriptors. The program replaces the shell, so it has the child's ID.
+pub fn limited(program: &str, descriptors: Option<(u32, u32)>) -> Command {
+    let Some((soft, hard)) = descriptors else { return Command::new(program) };
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &format!(r#"ulimit -Sn {soft} && ulimit -Hn {hard} && exec "$0" "$@""#), program]);
+    command
+}
+
+/// Reports that this machine cannot run a test or a part of it. The test harness does not capture this output.
+pub fn not_tested(why: &str) {
+    writeln!(std::io::stderr(), "NOT TESTED: {}: {why}", std::thread::current().name().unwrap_or_default())
+        .unwrap();
+}
+
 /// etcdctl without environment and input.
 pub fn etcdctl_command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -302,6 +318,7 @@ impl Member {
             log: folder.path().join(format!("{name}.log")),
             client,
             child: None,
+            descriptors: None,
         }
     }
 
@@ -359,7 +376,13 @@ pub fn proxy(folder: &Folder, kind: &str, members: &[Member], flags: &[&str]) ->
     // Flags can stand on both sides of the subcommand.
     let rest = ["start"].into_iter().chain(flags.iter().copied()).map(str::to_string);
     let log = folder.path().join(format!("{kind}-{client}.log"));
-    Member { args: [kind.to_string()].into_iter().chain(own).chain(rest).collect(), log, client, child: None }
+    Member {
+        args: [kind.to_string()].into_iter().chain(own).chain(rest).collect(),
+        log,
+        client,
+        child: None,
+        descriptors: None,
+    }
 }
 
 /// The members of a new cluster, not started yet.
@@ -386,6 +409,7 @@ pub fn cluster(folder: &Folder, count: usize) -> Vec<Member> {
             log: folder.path().join(format!("m{at}.log")),
             client,
             child: None,
+            descriptors: None,
         }
     };
     (0..count).map(member).collect()

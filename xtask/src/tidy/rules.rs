@@ -29,6 +29,7 @@ pub const ALL: &[Rule] = &[
     },
     Rule { name: "sim-words", summary: "no tokio and no tonic in the simulator", check: sim_words },
     Rule { name: "effect", summary: "runtime-tokio does not use the driver's effects", check: effect },
+    Rule { name: "sockets", summary: "only `socket` and `dns` bind, connect and resolve", check: sockets },
     Rule { name: "unfinished", summary: "no todo!, unimplemented!, dbg! or ignored test", check: unfinished },
     Rule { name: "dropped", summary: "every `let _ =` has a comment with the reason", check: dropped },
     Rule { name: "length", summary: "a source file has at most 600 lines", check: length },
@@ -88,6 +89,22 @@ const DRIVER_WORDS: &[(&str, &str)] = &[
 ];
 
 const DRIVER_STD: &[&str] = &["fs", "net", "thread", "time", "env", "self"];
+
+/// Calls that would bypass the socket options, the descriptor budget or the resolver.
+const SOCKET_WORDS: &[&str] = &[
+    "TcpListener::bind",
+    "TcpStream::connect",
+    "TcpStream::connect_timeout",
+    "UnixListener",
+    "UnixStream::connect",
+    "TcpSocket",
+    "UdpSocket",
+    "socket2",
+    "HttpConnector",
+    "connect_lazy",
+    "to_socket_addrs",
+    "lookup_host",
+];
 
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!", "#[ignore"];
 
@@ -149,6 +166,17 @@ fn effect(tree: &Tree, report: Report) {
             for line in lines_with(&source.text, word) {
                 report(&source.path, line, format!("`{word}`: only the driver handles effects"));
             }
+        }
+    }
+}
+
+fn sockets(tree: &Tree, report: Report) {
+    let forbidden: Vec<_> =
+        SOCKET_WORDS.iter().map(|word| (*word, "use `socket` or `dns` of runtime-tokio")).collect();
+    let owners = ["runtime-tokio/src/socket/", "runtime-tokio/src/dns/"];
+    for source in files(tree, "src/").chain(files(tree, "runtime-tokio/src/")) {
+        if !owners.iter().any(|owner| source.path.starts_with(owner)) {
+            words(source, &source.shipped, &forbidden, report);
         }
     }
 }

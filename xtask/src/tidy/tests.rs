@@ -43,6 +43,16 @@ fn forbidden_imports_in_core_are_found() {
 }
 
 #[test]
+fn sockets_are_opened_in_one_module() {
+    let text =
+        "//! m\nfn f() { TcpStream::connect(a); }\nfn g() { a.to_socket_addrs(); }\nfn h(s: TcpStream) {}\n";
+    check("sockets", "src/proxy/gateway.rs", text, &[2, 3]);
+    check("sockets", "runtime-tokio/src/net/client.rs", text, &[2, 3]);
+    check("sockets", "runtime-tokio/src/socket/dial.rs", text, &[]);
+    check("sockets", "runtime-tokio/src/net/tests.rs", text, &[]);
+}
+
+#[test]
 fn comments_and_literals_in_core_are_not_checked() {
     for line in [
         "use core::fmt;",

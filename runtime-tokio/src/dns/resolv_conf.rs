@@ -1,7 +1,7 @@
 //! The settings of DNS in `/etc/resolv.conf`, read as by Go.
+use crate::socket::parse_ip;
 use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
 
@@ -24,15 +24,11 @@ pub struct ResolvConf {
     pub rotates: bool,
     /// Whether queries use only TCP.
     pub is_over_tcp: bool,
+    /// Whether the query for IPv6 addresses waits for the response to the query for IPv4 addresses.
+    pub is_sequential: bool,
 }
 
 impl ResolvConf {
-    pub fn of_system() -> ResolvConf {
-        let file = fs::read("/etc/resolv.conf").unwrap_or_default();
-        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        ResolvConf::parse(&String::from_utf8_lossy(&file), host.trim())
-    }
-
     /// Ignores unknown lines and options. `host`: the name of this machine, whose domain is searched by default.
     pub fn parse(text: &str, host: &str) -> ResolvConf {
         let mut found = ResolvConf {
@@ -43,6 +39,7 @@ impl ResolvConf {
             attempts: 2,
             rotates: false,
             is_over_tcp: false,
+            is_sequential: false,
         };
         for line in text.lines().filter(|line| !line.starts_with([';', '#'])) {
             let mut words = line.split_whitespace();
@@ -70,6 +67,17 @@ impl ResolvConf {
         found
     }
 
+    /// The full names for which `name` may stand.
+    pub(super) fn candidates(&self, name: &str) -> Vec<String> {
+        let mut names: Vec<String> = match name.ends_with('.') {
+            true => Vec::new(),
+            false => self.search.iter().map(|domain| format!("{name}.{domain}")).collect(),
+        };
+        let is_long = name.matches('.').count() >= self.dots;
+        names.insert(if is_long { 0 } else { names.len() }, name.to_string());
+        names
+    }
+
     fn set(&mut self, option: &str) {
         match option.split_once(':') {
             Some(("ndots", value)) => self.dots = number(value).min(DOTS_MAX),
@@ -78,6 +86,7 @@ impl ResolvConf {
             Some(_) => {}
             None => match option {
                 "rotate" => self.rotates = true,
+                "single-request" | "single-request-reopen" => self.is_sequential = true,
                 "use-vc" | "usevc" | "tcp" => self.is_over_tcp = true,
                 _ => {}
             },
@@ -94,18 +103,10 @@ fn number(text: &str) -> usize {
     }
 }
 
-/// Parses a name server's address. An IPv6 address can have a zone: the name or number of an interface.
 fn server(text: &str) -> Option<SocketAddr> {
-    match text.split_once('%') {
-        None => Some(SocketAddr::new(text.parse().ok()?, PORT)),
-        Some((address, _)) => {
-            let unreachable = SocketAddr::new(address.parse::<Ipv6Addr>().ok()?.into(), PORT);
-            // The interface can be missing.
-            Some(
-                (text, PORT).to_socket_addrs().ok().and_then(|mut found| found.next()).unwrap_or(unreachable),
-            )
-        }
-    }
+    let mut address = parse_ip(text)?;
+    address.set_port(PORT);
+    Some(address)
 }
 
 #[cfg(test)]

@@ -1,0 +1,124 @@
+//! One query to one name server: over UDP, and over TCP if the response is truncated.
+use super::{Record, order::any_port_for};
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE,
+    rdata::{OPT, RData},
+};
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpStream, UdpSocket},
+};
+
+/// The longest response over UDP, in bytes, as in Go.
+const UDP_MAX: u16 = 1232;
+
+/// The content of a record.
+#[derive(Clone, Debug)]
+pub enum Data {
+    Address(IpAddr),
+    Name(String),
+    Service(Record),
+}
+
+pub enum Response {
+    Records(Vec<Data>),
+    NoRecords,
+    /// The server only names other servers, which it does not ask.
+    Referral,
+    Failed,
+}
+
+pub async fn exchange(
+    server: SocketAddr,
+    name: &Name<'_>,
+    kind: TYPE,
+    is_over_tcp: bool,
+) -> io::Result<Response> {
+    // The ID is random, so that other hosts cannot forge a response.
+    let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
+    query.set_flags(PacketFlag::RECURSION_DESIRED);
+    query.questions.push(Question::new(name.clone(), kind.into(), CLASS::IN.into(), false));
+    *query.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: UDP_MAX, version: 0 });
+    let query = query.build_bytes_vec().map_err(io::Error::other)?;
+    if !is_over_tcp && let Some(response) = over_udp(server, &query, kind).await? {
+        return Ok(response);
+    }
+    over_tcp(server, &query, kind).await
+}
+
+/// `None` if the response is too long for UDP.
+async fn over_udp(server: SocketAddr, query: &[u8], kind: TYPE) -> io::Result<Option<Response>> {
+    let socket = UdpSocket::bind(any_port_for(server)).await?;
+    socket.connect(server).await?;
+    socket.send(query).await?;
+    let mut reply = vec![0; UDP_MAX.into()];
+    loop {
+        let length = socket.recv(&mut reply).await?;
+        let message = &reply[..length];
+        // A message that was cut within a record does not parse, so the header alone decides: its ID and the bit TC.
+        if message.get(..2) == query.get(..2) && message.get(2).is_some_and(|flags| flags & 2 != 0) {
+            return Ok(None);
+        }
+        // Any other datagram may be forged, or the response to an earlier query.
+        if let Some(reply) = response_to(query, message) {
+            return Ok(Some(read(&reply, kind)));
+        }
+    }
+}
+
+/// Over TCP, each message is preceded by its length in two bytes.
+async fn over_tcp(server: SocketAddr, query: &[u8], kind: TYPE) -> io::Result<Response> {
+    let mut stream = TcpStream::connect(server).await?;
+    let length = u16::try_from(query.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
+    let mut reply = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut reply).await?;
+    let reply = response_to(query, &reply).ok_or_else(|| io::Error::other("invalid DNS response"))?;
+    Ok(read(&reply, kind))
+}
+
+/// Parses a message; `None` unless it responds to this query.
+fn response_to<'a>(query: &[u8], message: &'a [u8]) -> Option<Packet<'a>> {
+    let (query, reply) = (Packet::parse(query).ok()?, Packet::parse(message).ok()?);
+    let (asked, answered) = (query.questions.first()?, reply.questions.first()?);
+    let is_same = reply.id() == query.id()
+        && (asked.qtype, asked.qclass) == (answered.qtype, answered.qclass)
+        && asked.qname.to_string().eq_ignore_ascii_case(&answered.qname.to_string());
+    (is_same && reply.has_flags(PacketFlag::RESPONSE)).then_some(reply)
+}
+
+/// A recursive server has followed any CNAME already, so the owner names of the records do not matter.
+fn read(reply: &Packet<'_>, kind: TYPE) -> Response {
+    let of_kind = reply.answers.iter().filter(|answer| answer.rdata.type_code() == kind);
+    let records: Vec<Data> = of_kind.filter_map(|answer| data(&answer.rdata)).collect();
+    let is_empty = reply.answers.is_empty() && reply.additional_records.is_empty() && reply.opt().is_none();
+    let knows = [PacketFlag::AUTHORITATIVE_ANSWER, PacketFlag::RECURSION_AVAILABLE];
+    match reply.rcode() {
+        RCODE::NoError if !records.is_empty() => Response::Records(records),
+        RCODE::NoError if is_empty && !knows.into_iter().any(|flag| reply.has_flags(flag)) => {
+            Response::Referral
+        }
+        RCODE::NoError | RCODE::NameError => Response::NoRecords,
+        _ => Response::Failed,
+    }
+}
+
+/// `None` for other types, and for a service that the domain does not offer.
+fn data(record: &RData<'_>) -> Option<Data> {
+    match record {
+        RData::A(record) => Some(Data::Address(Ipv4Addr::from(record.address).into())),
+        RData::AAAA(record) => Some(Data::Address(Ipv6Addr::from(record.address).into())),
+        RData::PTR(record) => Some(Data::Name(record.0.to_string())),
+        RData::SRV(srv) => {
+            let host = srv.target.to_string();
+            let record = Record { priority: srv.priority, weight: srv.weight, host, port: srv.port };
+            (!record.host.is_empty()).then_some(Data::Service(record))
+        }
+        _ => None,
+    }
+}

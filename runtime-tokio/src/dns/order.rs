@@ -1,0 +1,74 @@
+//! The order in which to try the results of a lookup.
+use std::{
+    cmp::Reverse,
+    hash::{BuildHasher as _, RandomState},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+};
+
+/// An SRV record: a host that offers a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub priority: u16,
+    pub weight: u16,
+    /// The target's host name, without the final dot.
+    pub host: String,
+    pub port: u16,
+}
+
+/// Sorts by priority. Among equals, the chance of an earlier place grows with the weight (RFC 2782).
+pub fn by_preference(records: Vec<Record>) -> Vec<Record> {
+    let random = RandomState::new();
+    let rank = |at: usize, record: &Record| {
+        let chance = (random.hash_one(at) as f64 + 1.0) / (u64::MAX as f64 + 2.0);
+        -chance.ln() / (f64::from(record.weight) + 0.01)
+    };
+    let mut ranked: Vec<(f64, Record)> =
+        records.into_iter().enumerate().map(|(at, record)| (rank(at, &record), record)).collect();
+    ranked.sort_by(|(one, first), (other, second)| {
+        first.priority.cmp(&second.priority).then(one.total_cmp(other))
+    });
+    ranked.into_iter().map(|(_, record)| record).collect()
+}
+
+/// Sorts destinations by rules 1, 2, 5, 6 and 8 of RFC 6724, section 6. `source_for`: see [`source_for`].
+pub fn sort(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
+    addresses.sort_by_cached_key(|to| {
+        let Some(from) = source_for(*to) else { return (true, false, false, Reverse(0), 0) };
+        let ((precedence, label), to) = (policy(to.ip()), to.ip());
+        (false, scope(from) != scope(to), policy(from).1 != label, Reverse(precedence), scope(to))
+    });
+}
+
+/// The source address that the kernel would use; `None` without a route. Sends no packet.
+pub fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
+    // The discard port: port 0 cannot be connected to.
+    to.set_port(9);
+    let socket = UdpSocket::bind(any_port_for(to)).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+pub fn any_port_for(to: SocketAddr) -> SocketAddr {
+    if to.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() }
+}
+
+/// Precedence and label in the default policy table (section 2.1), without its deprecated prefixes.
+fn policy(address: IpAddr) -> (u8, u8) {
+    let IpAddr::V6(address) = address else { return (35, 4) };
+    match address.segments() {
+        _ if address.is_loopback() => (50, 0),
+        _ if address.is_unique_local() => (3, 13),
+        [0x2002, ..] => (30, 2),
+        [0x2001, 0, ..] => (5, 5),
+        _ => (40, 1),
+    }
+}
+
+/// Link-local or global (section 3.1).
+fn scope(address: IpAddr) -> u8 {
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    if is_link_local || address.is_loopback() { 2 } else { 14 }
+}

@@ -1,0 +1,268 @@
+//! Limits the accepted connections of a port. Each connection holds a seat until it closes.
+//!
+//! A limit alone would let idle connections lock out peers and health probes. So a connection that waits for a seat evicts
+//! the connection whose grace period expired first. Raft's links, and clients that have sent a byte, are never evicted.
+use futures_util::task::AtomicWaker;
+use pin_project_lite::pin_project;
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    pin::{Pin, pin},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
+
+/// Grace period of a connection without a request on the peer and metrics ports. Their callers send immediately, and they
+/// queue after the flood in the listen backlog, which drains by one connection per seat and grace period.
+const IDLE_GRACE: Duration = Duration::from_millis(20);
+/// Grace period of a TLS handshake, of a request outside Raft, and of a client that has sent nothing.
+const BUSY_GRACE: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    Client,
+    Peer,
+    Metrics,
+}
+
+#[derive(Debug)]
+pub(super) struct Seats {
+    port: Port,
+    capacity: usize,
+    state: Mutex<State>,
+    freed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    taken: usize,
+    next_id: u64,
+    /// Evictable connections, by the end of their grace period and their ID.
+    evictable: BTreeMap<(Instant, u64), Arc<Occupant>>,
+    /// The keys of `evictable`, by ID.
+    deadlines: BTreeMap<u64, Instant>,
+    warned_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Occupant {
+    id: u64,
+    source: Option<IpAddr>,
+    seats: Arc<Seats>,
+    /// Set for good, under the lock of the seats: the connection cannot be evicted, or has closed.
+    is_settled: AtomicBool,
+    is_evicted: AtomicBool,
+    waker: AtomicWaker,
+}
+
+/// The place of one connection. It must be dropped after the socket.
+#[derive(Debug)]
+pub struct Seat {
+    occupant: Arc<Occupant>,
+    is_silent: bool,
+}
+
+/// Refers to the seat of a connection, if it has one, without holding it.
+#[derive(Clone, Debug, Default)]
+pub struct SeatHandle(Option<Arc<Occupant>>);
+
+/// A request in progress. Dropping it makes the connection idle.
+pub struct RequestGuard(SeatHandle);
+
+impl Port {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Port::Client => "client",
+            Port::Peer => "peer",
+            Port::Metrics => "metrics",
+        }
+    }
+}
+
+impl Seats {
+    pub(super) fn new(port: Port, capacity: usize) -> Arc<Seats> {
+        Arc::new(Seats { port, capacity, state: Mutex::default(), freed: Notify::new() })
+    }
+
+    pub(super) fn port(&self) -> Port {
+        self.port
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a seat, and evicts connections meanwhile.
+    pub(super) async fn take(self: &Arc<Self>, source: Option<IpAddr>) -> Seat {
+        loop {
+            let mut freed = pin!(self.freed.notified());
+            freed.as_mut().enable();
+            match self.try_take(source) {
+                Ok(seat) => return seat,
+                // The next attempt follows in either case.
+                Err(wait) => timeout(wait, freed).await.ok(),
+            };
+        }
+    }
+
+    /// Takes a free seat, or else evicts at most one connection and returns the time until the next attempt.
+    fn try_take(self: &Arc<Self>, source: Option<IpAddr>) -> Result<Seat, Duration> {
+        let (mut state, now) = (self.lock(), Instant::now());
+        if state.taken < self.capacity {
+            state.taken += 1;
+            state.next_id += 1;
+            let occupant = Arc::new(Occupant {
+                id: state.next_id,
+                source,
+                seats: self.clone(),
+                is_settled: false.into(),
+                is_evicted: false.into(),
+                waker: AtomicWaker::new(),
+            });
+            let grace = if self.port == Port::Client { BUSY_GRACE } else { IDLE_GRACE };
+            state.list(&occupant, now + grace);
+            return Ok(Seat { occupant, is_silent: true });
+        }
+        if state.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+            state.warned_at = Some(now);
+            tracing::warn!(
+                port = self.port.name(),
+                connections = self.capacity,
+                "reached the connection limit that the file descriptor limit permits; new connections wait"
+            );
+        }
+        match state.evictable.first_key_value() {
+            Some((&(deadline, id), occupant)) if deadline <= now => {
+                occupant.is_evicted.store(true, SeqCst);
+                occupant.waker.wake();
+                state.unlist(id);
+                Err(IDLE_GRACE)
+            }
+            // A request can end at any time, which shortens the grace period of its connection.
+            Some((&(deadline, _), _)) => Err((deadline - now).min(IDLE_GRACE)),
+            None => Err(BUSY_GRACE),
+        }
+    }
+}
+
+impl State {
+    fn list(&mut self, occupant: &Arc<Occupant>, deadline: Instant) {
+        self.deadlines.insert(occupant.id, deadline);
+        self.evictable.insert((deadline, occupant.id), occupant.clone());
+    }
+
+    fn unlist(&mut self, id: u64) {
+        if let Some(deadline) = self.deadlines.remove(&id) {
+            self.evictable.remove(&(deadline, id));
+        }
+    }
+}
+
+impl Occupant {
+    /// The grace period after the first byte. On a full port, one host gets the long period for only half of the seats:
+    /// a flood of unfinished handshakes would otherwise drain too slowly for the peers that queue after it.
+    fn handshake_grace(&self) -> Duration {
+        let (state, capacity) = (self.seats.lock(), self.seats.capacity);
+        let busy = state.evictable.range((Instant::now() + IDLE_GRACE, 0)..);
+        let mut of_source = busy.filter(|(_, other)| other.source == self.source);
+        let is_crowded = state.taken >= capacity && of_source.nth((capacity / 2).saturating_sub(1)).is_some();
+        if is_crowded { IDLE_GRACE } else { BUSY_GRACE }
+    }
+
+    /// Starts a new grace period; `None` protects the connection for good. Cancels an eviction that has not happened yet.
+    fn protect(self: &Arc<Self>, grace: Option<Duration>) {
+        let mut state = self.seats.lock();
+        if self.is_settled.load(SeqCst) {
+            return;
+        }
+        state.unlist(self.id);
+        self.is_evicted.store(false, SeqCst);
+        match grace {
+            Some(grace) => state.list(self, Instant::now() + grace),
+            None => self.is_settled.store(true, SeqCst),
+        }
+    }
+}
+
+impl Seat {
+    pub(super) fn handle(&self) -> SeatHandle {
+        SeatHandle(Some(self.occupant.clone()))
+    }
+
+    /// Notes that the connection has received bytes.
+    #[inline]
+    pub(super) fn note_read(&mut self) {
+        if self.is_silent {
+            self.is_silent = false;
+            let occupant = &self.occupant;
+            occupant.protect((occupant.seats.port != Port::Client).then(|| occupant.handshake_grace()));
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.occupant.protect(None);
+        self.occupant.seats.lock().taken -= 1;
+        self.occupant.seats.freed.notify_one();
+    }
+}
+
+impl SeatHandle {
+    /// Notes a request on the peer port. `is_link`: it carries Raft messages or a snapshot of this cluster.
+    pub fn begin_request(&self, is_link: bool) -> RequestGuard {
+        self.protect((!is_link).then_some(BUSY_GRACE));
+        RequestGuard(self.clone())
+    }
+
+    fn protect(&self, grace: Option<Duration>) {
+        if let Some(occupant) = self.0.as_ref().filter(|occupant| !occupant.is_settled.load(SeqCst)) {
+            occupant.protect(grace);
+        }
+    }
+
+    /// Runs the future that owns the connection, and ends early if the connection is evicted.
+    pub fn until_evicted<F: Future<Output = ()>>(self, connection: F) -> UntilEvicted<F> {
+        UntilEvicted { connection, seat: self }
+    }
+}
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.0.protect(Some(IDLE_GRACE));
+    }
+}
+
+pin_project! {
+    pub struct UntilEvicted<F> {
+        #[pin]
+        connection: F,
+        seat: SeatHandle,
+    }
+}
+
+impl<F: Future<Output = ()>> Future for UntilEvicted<F> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let this = self.project();
+        // The connection goes first: bytes that have arrived meanwhile cancel the eviction.
+        let polled = this.connection.poll(context);
+        let Some(occupant) = &this.seat.0 else { return polled };
+        if occupant.is_settled.load(SeqCst) {
+            this.seat.0 = None;
+            return polled;
+        }
+        occupant.waker.register(context.waker());
+        if occupant.is_evicted.load(SeqCst) { Poll::Ready(()) } else { polled }
+    }
+}
