@@ -124,3 +124,20 @@ pub async fn ended(tasks: &mut Vec<JoinHandle<()>>) {
         tasks.pop();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_source_address_is_an_advertised_address_and_needs_its_gate() {
+        let source = |gates: &str, urls: &str| {
+            let flags = [format!("--feature-gates={gates}"), format!("--initial-advertise-peer-urls={urls}")];
+            source_address(&Settings::from_args(&[&flags[0], &flags[1]]).unwrap())
+        };
+        let (gate, urls) = ("SetMemberLocalAddr=true", "http://127.0.0.1:1,http://[fd00::1]:1,http://a:1");
+        assert_eq!(source(gate, urls), "fd00::1".parse().ok());
+        assert_eq!(source(gate, "http://0.0.0.0:1,http://a:1"), None);
+        assert_eq!(source("AllAlpha=true", urls), None);
+    }
+}

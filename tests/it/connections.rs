@@ -107,7 +107,8 @@ fn members_that_listen_on_the_ipv4_wildcard_form_a_cluster_over_ipv6() {
 
 #[test]
 fn the_soft_limit_is_raised_but_not_for_children() {
-    let soft_limit = |limits: &str| {
+    let soft_limit = |process: u32| {
+        let limits = fs::read_to_string(format!("/proc/{process}/limits")).unwrap();
         let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
         line.split_whitespace().nth(3).unwrap().to_string()
     };
@@ -117,13 +118,27 @@ fn the_soft_limit_is_raised_but_not_for_children() {
     for process in &mut processes {
         process.descriptors = limits;
         process.start_healthy();
-        assert_eq!(soft_limit(&fs::read_to_string(format!("/proc/{}/limits", process.id())).unwrap()), "499");
+        assert_eq!(soft_limit(process.id()), "499");
     }
+    let mut holder = limited(env!("CARGO_BIN_EXE_etcdctl"), limits);
+    holder.env_clear().args(["--endpoints", &processes[0].client, "lock", "held"]);
+    let mut holder = holder.stdout(Stdio::piped()).spawn().unwrap();
+    BufReader::new(holder.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+    let raised = soft_limit(holder.id());
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    assert_eq!(raised, "499");
     let mut etcdctl = limited(env!("CARGO_BIN_EXE_etcdctl"), limits);
-    // The child can start before etcdctl has raised its limit again.
-    let script = "ulimit -Sn; until grep -q 'open files *499' /proc/$PPID/limits; do sleep 0.01; done";
-    etcdctl.args(["--endpoints", &processes[0].client, "lock", "a", "--", "timeout", "60"]);
-    etcdctl.args(["/bin/sh", "-c", &script.replace("$PPID", "$(cut -d' ' -f4 /proc/$PPID/stat)")]);
+    etcdctl.env_clear().args([
+        "--endpoints",
+        &processes[0].client,
+        "lock",
+        "a",
+        "--",
+        "/bin/sh",
+        "-c",
+        "ulimit -Sn",
+    ]);
     assert_eq!(stdout_of(etcdctl.output().unwrap()), "100\n");
 }
 

@@ -20,7 +20,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Permits for the second and later sockets of a race, so that the descriptor budget can count one socket for each dial.
-static EXTRA_SOCKETS: Semaphore = Semaphore::const_new(16);
+static EXTRA_SOCKETS: Semaphore = Semaphore::const_new(8);
 
 /// Connects to `host:port`. `wait_max` includes the lookup; the next dial gets the result of a lookup that took longer.
 /// Errors have Go's texts.
