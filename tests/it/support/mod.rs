@@ -263,8 +263,8 @@ pub fn limited(program: &str, descriptors: Option<(u32, u32)>) -> Command {
 
 /// Reports that this machine cannot run a test or a part of it. The test harness does not capture this output.
 pub fn not_tested(why: &str) {
-    writeln!(std::io::stderr(), "NOT TESTED: {}: {why}", std::thread::current().name().unwrap_or_default())
-        .unwrap();
+    let line = format!("NOT TESTED: {}: {why}\n", std::thread::current().name().unwrap_or_default());
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 /// etcdctl without environment and input.
