@@ -1,11 +1,11 @@
 //! The server side of a TLS connection.
 use super::{Tls, error::go_text, hello::Greeted, san, verify::handshake};
-use crate::{clock, socket::Stream};
+use crate::{clock, socket::Stream, warn_throttled};
 use detcd_x509::Certificate;
-use rustls::HandshakeKind;
+use rustls::{HandshakeKind, server::Acceptor};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 /// Maximum time for a handshake, as in etcd.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -21,6 +21,14 @@ pub enum Security {
     Either(Arc<Tls>),
 }
 
+/// What a client has revealed about itself before it is rejected.
+#[derive(Default)]
+struct Revealed {
+    server_name: String,
+    /// Its verified certificate.
+    certificate: Option<Certificate>,
+}
+
 impl Security {
     /// Prepares an accepted connection for use. Logs a rejected one.
     pub async fn secure(&self, mut stream: Stream) -> Option<Stream> {
@@ -30,10 +38,11 @@ impl Security {
             Security::Either(tls) => (tls, true),
         };
         let address = stream.client_address().map_or_else(|| "@".to_string(), |address| address.to_string());
+        let mut revealed = Revealed::default();
         let handshake = async {
             // A connection that sends nothing costs no TLS state.
             match stream.begins_with(HANDSHAKE_RECORD).await {
-                Ok(true) => tls.accept(stream).await,
+                Ok(true) => tls.accept(stream, &mut revealed).await,
                 Ok(false) if is_optional => Ok(stream),
                 // Like etcd, sends no alert: the client would not understand it. Unread data would reset the connection.
                 Ok(false) => {
@@ -43,18 +52,9 @@ impl Security {
                 Err(error) => Err(go_text(&error)),
             }
         };
-        match timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err("i/o timeout".to_string())) {
-            Ok(stream) => Some(stream),
-            Err(error) => {
-                tracing::warn!(
-                    "remote-addr" = address,
-                    error,
-                    "rejected connection on {} endpoint",
-                    tls.side
-                );
-                None
-            }
-        }
+        let secured =
+            timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err("i/o timeout".to_string()));
+        secured.inspect_err(|error| log_rejection(tls.side, &address, &revealed, error)).ok()
     }
 
     /// The side's settings, unless the listener is plain.
@@ -66,12 +66,34 @@ impl Security {
     }
 }
 
+/// Writes etcd's line. A TCP health check closes its connection without an error of TLS, which deserves no warning.
+fn log_rejection(side: &str, address: &str, Revealed { server_name, certificate }: &Revealed, error: &str) {
+    let certificate = certificate.as_ref();
+    let addresses =
+        certificate.map(|leaf| leaf.addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
+    macro_rules! log_with {
+        ($($log:ident)::+) => {
+            $($log)::+!(
+                "remote-addr" = address,
+                "server-name" = server_name,
+                "ip-addresses" = addresses.as_ref().map(tracing::field::debug),
+                "dns-names" = certificate.map(|leaf| tracing::field::debug(&leaf.dns_names)),
+                error,
+                "rejected connection on {side} endpoint"
+            )
+        };
+    }
+    if error == "EOF" { log_with!(tracing::debug) } else { log_with!(warn_throttled) }
+}
+
 impl Tls {
-    async fn accept(&self, stream: Stream) -> Result<Stream, String> {
+    async fn accept(&self, stream: Stream, revealed: &mut Revealed) -> Result<Stream, String> {
         let current = self.current.current();
         let address = stream.client_ip();
         let accepted = handshake(None, async {
-            let stream = TlsAcceptor::from(current.server.clone()).accept(Greeted::by_client(stream)).await?;
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), Greeted::by_client(stream)).await?;
+            revealed.server_name = hello.client_hello().server_name().unwrap_or_default().to_string();
+            let stream = hello.into_stream(current.server.clone()).await?;
             let session = stream.get_ref().1;
             let shown = session.peer_certificates().unwrap_or_default();
             let shown: Vec<&[u8]> = shown.iter().map(AsRef::as_ref).collect();
@@ -86,6 +108,7 @@ impl Tls {
             Ok((shown.map_err(io::Error::other)?, stream))
         });
         let (shown, stream) = accepted.await.map_err(|error| go_text(&error))?;
+        revealed.certificate = shown.first().cloned();
         if let Some(revoked) = shown.iter().find(|certificate| current.revoked.contains(&certificate.serial))
         {
             let serial: String = revoked.serial.iter().map(|byte| format!("{byte:02x}")).collect();

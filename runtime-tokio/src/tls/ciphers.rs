@@ -28,8 +28,13 @@ const NOT_OFFERED: &[&str] = &[
 
 /// The groups for key exchange, in Go's order. rustls prefers P-384, which costs a client on OpenSSL several milliseconds, and
 /// another round trip in TLS 1.3.
-static GROUPS: [&dyn SupportedKxGroup; 4] =
-    [kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+static GROUPS: [&dyn SupportedKxGroup; 5] = [
+    kx_group::X25519MLKEM768,
+    kx_group::SECP256R1MLKEM768,
+    kx_group::X25519,
+    kx_group::SECP256R1,
+    kx_group::SECP384R1,
+];
 
 /// The suite's name as registered at IANA.
 fn name(suite: &SupportedCipherSuite) -> String {
@@ -120,8 +125,8 @@ mod tests {
     fn every_client_finds_a_group_cheaper_than_p384() {
         let groups = Suites::default().provider().kx_groups;
         let groups: Vec<_> = groups.iter().map(|group| group.name()).collect();
-        use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
-        assert_eq!(groups, [X25519MLKEM768, X25519, secp256r1, secp384r1]);
+        use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp256r1MLKEM768, secp384r1};
+        assert_eq!(groups, [X25519MLKEM768, secp256r1MLKEM768, X25519, secp256r1, secp384r1]);
     }
 
     #[test]

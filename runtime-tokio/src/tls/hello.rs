@@ -284,7 +284,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
             let mut read = ReadBuf::new(&mut bytes);
             ready!(Pin::new(stream).poll_read(context, &mut read))?;
             open.received.extend_from_slice(read.filled());
-            // The end of the connection releases an incomplete record.
+            if read.filled().is_empty() && !open.received.is_empty() {
+                // Go's text for a truncated record, which etcd logs as a warning, unlike an end between two records.
+                return Poll::Ready(Err(io::Error::other("unexpected EOF")));
+            }
             open.is_over |= read.filled().is_empty();
             open.release();
             if open.is_over && open.received.is_empty() {
