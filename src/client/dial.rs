@@ -13,14 +13,12 @@ use tonic::transport::{Channel, Endpoint};
 use super::address::Address;
 use super::connector::Connector;
 use super::error::root_cause;
+use super::http2::with_http2_settings;
 use super::settings::Settings;
 use crate::cli::{Exit, error_line};
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Minimum interval of pings, as in grpc-go. etcd's servers permit one ping per five seconds.
-const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum timeout for an attempt with TLS, which takes several round trips.
 const SECURE_DIAL_MIN: Duration = Duration::from_secs(10);
@@ -60,13 +58,8 @@ impl Dialer {
             let endpoint = address
                 .endpoint(is_secure)
                 .map_err(Exit::error)?
-                .connect_timeout(settings.dial_timeout.max(least))
-                .http2_keep_alive_interval(settings.keepalive_time.max(KEEPALIVE_MIN))
-                .keep_alive_timeout(settings.keepalive_timeout)
-                .initial_stream_window_size(1 << 20)
-                // h2 closes the connection when the overhead of unread small frames exceeds half of this window.
-                .initial_connection_window_size(1 << 30)
-                .http2_max_local_error_reset_streams(None);
+                .connect_timeout(settings.dial_timeout.max(least));
+            let endpoint = with_http2_settings(endpoint, settings.keepalive_time, settings.keepalive_timeout);
             let tls = tls.clone().filter(|_| is_secure);
             Ok(Target {
                 address: address.clone(),

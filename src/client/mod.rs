@@ -8,6 +8,7 @@ mod calls;
 mod connector;
 mod dial;
 pub mod error;
+mod http2;
 mod link;
 mod range;
 mod reply;
@@ -28,6 +29,7 @@ use tonic::{Request, Response, Status};
 pub use address::Address;
 pub use connector::Connector;
 pub use error::CallError;
+pub use http2::with_http2_settings;
 
 pub use range::{KeySpan, prefix_end};
 pub use reply::WatchReply;

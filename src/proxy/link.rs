@@ -1,6 +1,6 @@
 //! One endpoint of the cluster and its connection, which is dialled again whenever it breaks.
 use super::AbortOnDrop;
-use crate::client::{Address, Connector};
+use crate::client::{Address, Connector, with_http2_settings};
 use detcd_runtime_tokio::client_tls::ClientTls;
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -16,11 +16,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pauses between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum interval of pings, as in grpc-go.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// Flow control in bytes. A client that reads slowly holds up its own stream, and must not use up the connection's window.
-const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 /// The settings of all connections.
 #[derive(Clone, Default)]
@@ -82,19 +77,9 @@ impl KeptLink {
         settings: &Dialling,
         changed: Arc<watch::Sender<()>>,
     ) -> Result<KeptLink, tonic::transport::Error> {
-        let mut endpoint = address
-            .endpoint(is_secure)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            // Each response that crosses the cancellation of its call counts, over the lifetime of the connection.
-            .http2_max_local_error_reset_streams(None);
-        if !settings.ping_interval.is_zero() {
-            endpoint = endpoint
-                .http2_keep_alive_interval(settings.ping_interval.max(PING_INTERVAL_MIN))
-                .keep_alive_timeout(settings.ping_timeout)
-                .keep_alive_while_idle(settings.pings_when_idle);
-        }
+        let endpoint = address.endpoint(is_secure)?.connect_timeout(CONNECT_TIMEOUT);
+        let endpoint = with_http2_settings(endpoint, settings.ping_interval, settings.ping_timeout)
+            .keep_alive_while_idle(settings.pings_when_idle);
         let tls = settings.tls.clone().filter(|_| is_secure);
         let connector = Connector::new(tls, &address, settings.may_use_proxy)
             .with_ping_timeout((!settings.ping_interval.is_zero()).then_some(settings.ping_timeout));
