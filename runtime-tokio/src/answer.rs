@@ -1,7 +1,5 @@
 //! HTTP responses in the exact form of Go's server: clients and tests compare bodies.
-use crate::log::log;
 use bytes::Bytes;
-use detcd_driver::Level;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 use serde::Serialize;
@@ -41,7 +39,7 @@ pub fn health(outcome: Result<(), String>) -> Answer {
             answer
         }
         Err(reason) => {
-            log(Level::Warn, format_args!("/health fails: {reason}"));
+            crate::warn_throttled!("/health fails: {reason}");
             let reason = to_json(&reason);
             text(StatusCode::SERVICE_UNAVAILABLE, &format!(r#"{{"health":"false","reason":{reason}}}"#))
         }

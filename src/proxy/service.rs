@@ -18,7 +18,7 @@ use detcd_proto::{
 use detcd_runtime_tokio::{
     Running,
     grpc::front::{Front, server_streaming, streaming, unary},
-    http::{Client, Respond},
+    http::{Client, Respond, encoding},
     profile,
 };
 use std::{sync::Arc, time::Instant};
@@ -47,8 +47,7 @@ impl Respond for Service {
                 if profile::serves(request.uri().path()) {
                     return profile::answer(request).await.map(Body::new);
                 }
-                let (head, _) = request.into_parts();
-                return self.pages.answer(&head.method, head.uri.path()).await.map(Body::new);
+                return page(&self.pages, request).await;
             }
             let (path, start) = (request.uri().path().to_owned(), Instant::now());
             let response = self.front.serve(request, |request| self.call(request)).await;
@@ -123,9 +122,16 @@ pub struct PagesOnly(pub Arc<Pages>);
 
 impl Respond for PagesOnly {
     fn respond(self: Arc<Self>, _: Client, request: http::Request<Body>) -> Running<Response<Body>> {
-        Box::pin(async move {
-            let (head, _) = request.into_parts();
-            self.0.answer(&head.method, head.uri.path()).await.map(Body::new)
-        })
+        Box::pin(async move { page(&self.0, request).await })
     }
+}
+
+async fn page(pages: &Pages, request: http::Request<Body>) -> Response<Body> {
+    let (head, _) = request.into_parts();
+    let response = pages.answer(&head.method, head.uri.path()).await;
+    match head.uri.path() {
+        "/proxy/metrics" => encoding::compress(response, &head.headers).await,
+        _ => response,
+    }
+    .map(Body::new)
 }

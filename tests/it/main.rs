@@ -30,6 +30,7 @@ mod memory;
 mod observing;
 mod peer_names;
 mod planned_stop;
+mod protocols;
 mod proxy;
 mod recording;
 mod repairs;

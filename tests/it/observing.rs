@@ -134,7 +134,7 @@ fn profiles_name_the_functions_of_the_member() {
     assert!(member.http_get("/debug/pprof/cmdline").unwrap().1.contains("\0--enable-pprof"));
     assert!(member.http_get("/debug/pprof/goroutine").unwrap().1.contains(" reactor-0 "));
     let code = |path| member.http_get(path).unwrap().0;
-    assert_eq!((code("/debug/pprof/mutex"), code("/debug/pprof/x"), code("/debug/pprof")), (501, 404, 301));
+    assert_eq!((code("/debug/pprof/mutex"), code("/debug/pprof/x"), code("/debug/pprof")), (501, 404, 307));
     let endless = member.http_get("/debug/pprof/profile?seconds=1e19").unwrap();
     assert!(endless.0 == 500 && endless.1.contains("the time is too long"), "{endless:?}");
 

@@ -185,14 +185,11 @@ fn a_stalled_stream_is_reset_at_its_deadline() {
     });
 }
 
-/// Causes log lines of 16 KiB.
+/// Causes log lines of 16 KiB, which have no rate limit. Authentication must be enabled.
 fn flood_log(member: &Member, lines: usize) {
-    let request = format!("GET / HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", "h".repeat(16 << 10));
+    let login = format!(r#"{{"name":"{}"}}"#, "n".repeat(16 << 10));
     for _ in 0..lines {
-        let mut socket = TcpStream::connect(&member.client).unwrap();
-        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        socket.write_all(request.as_bytes()).unwrap();
-        assert!(socket.read_to_end(&mut Vec::new()).unwrap() > 0);
+        assert_eq!(member.http_post("/v3/auth/authenticate", &login).0, 400);
     }
 }
 
@@ -206,19 +203,25 @@ fn a_blocked_log_output_costs_its_own_lines_and_nothing_else() {
     let pipe = File::options().read(true).write(true).open(&path).unwrap();
     let mut member = alone(&folder);
     member.flag(&format!("--log-outputs={},stderr", path.display()));
-    member.flag("--host-whitelist=127.0.0.1");
+    member.flag("--bcrypt-cost=4");
     member.start_healthy();
+    for setup in
+        [&["user", "add", "root:r"][..], &["user", "grant-role", "root", "root"], &["auth", "enable"]]
+    {
+        assert!(member.etcdctl(setup).status.success(), "{setup:?}");
+    }
     flood_log(&member, LINES);
-    assert!(member.etcdctl(&["put", "a", "b"]).status.success());
+    assert!(member.etcdctl(&["--user=root:r", "put", "a", "b"]).status.success());
 
     let dropped: u64 = member.metric("etcd_log_lines_dropped_total").parse().unwrap();
+    assert!(dropped > 0);
     let mut lines = BufReader::new(&pipe).lines().map(Result::unwrap);
     let gap = lines.find(|line| line.contains("dropped log lines")).unwrap();
-    assert!(dropped > 0 && crate::support::json(&gap)["lines"].as_u64().unwrap() >= dropped, "{gap}");
+    assert!(crate::support::json(&gap)["lines"].as_u64().unwrap() >= dropped, "{gap}");
 
     flood_log(&member, 10);
     member.terminate();
     let log = member.log_text();
-    assert_eq!(log.matches("rejecting HTTP request").count(), LINES + 10);
+    assert_eq!(log.matches("invalid authentication was requested").count(), LINES + 10);
     assert!(log.contains("closed etcd server"), "the last line is written before the exit");
 }

@@ -159,7 +159,7 @@ fn large_inputs_leave_every_listener_small() {
     for (address, path) in
         [(&member.client, "/health"), (&metrics, "/health"), (&peers, "/version"), (&proxy.client, "/health")]
     {
-        for (bytes, code) in [(300 * 1024, "200"), (MIB, "431")] {
+        for (bytes, code) in [(MIB, "200"), (MIB + 8192, "431")] {
             let answer = from_all(address, &http("GET", path, bytes, ""));
             assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {code}"), "{address}: {bytes}");
         }

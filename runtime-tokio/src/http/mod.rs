@@ -4,13 +4,17 @@ mod accept;
 mod access;
 mod closed;
 mod cork;
+pub mod encoding;
 pub(crate) mod expiring;
 mod gateway;
+pub(crate) mod http1;
 mod metrics;
 mod pages;
 mod pings;
+mod preface;
 mod serve;
 mod streams;
+pub(crate) mod target;
 pub mod v2;
 
 pub use accept::serve;

@@ -1,11 +1,15 @@
 //! `/health`, `/livez`, `/readyz`, `/version` and `/debug/vars`, byte for byte as etcd answers them.
-use super::metrics::{Metrics, open_files_max};
+use super::{
+    encoding,
+    metrics::{Metrics, open_files_max},
+};
 use crate::{
     Tokio,
     answer::{self, Answer, json, plain, text},
     arguments::arguments,
     log::log,
     net::VersionJson,
+    percent,
 };
 use detcd_driver::{Level, Node, Probe};
 use http::{HeaderValue, Method, Request, StatusCode, header};
@@ -28,7 +32,7 @@ pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
     let (page, checks, name) = match path.strip_prefix('/').unwrap_or_default().split_once('/') {
         None if path == "/health" && is_get => return health(node, query).await,
         None if path == "/health" => return answer::method_not_allowed("GET"),
-        None if path == "/metrics" => return metrics.page(),
+        None if path == "/metrics" => return encoding::compress(metrics.page(), request.headers()).await,
         None if path == "/livez" => ("livez", &LIVE[..], None),
         None if path == "/readyz" => ("readyz", &READY[..], None),
         Some(("livez", name)) => ("livez", &LIVE[..], Some(name)),
@@ -50,7 +54,7 @@ pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
         exclude.iter().filter(|skip| !checks.iter().any(|(name, _)| skip == name)).collect();
     if !unknown.is_empty() {
         let names = unknown.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(",");
-        tracing::warn!("missing-health-checks" = names, "some health checks cannot be excluded");
+        crate::warn_throttled!("missing-health-checks" = names, "some health checks cannot be excluded");
     }
     let count = |name: &str, is_ok| metrics.checked(page, name, is_ok);
     let checks = checks.iter().filter(|(name, _)| !exclude.iter().any(|skip| skip == name));
@@ -124,11 +128,11 @@ async fn run_checks<'a>(
     plain(StatusCode::OK, if verbose { lines + "ok\n" } else { "ok\n".to_string() })
 }
 
-/// All non-empty values of a query parameter. The names and values used here need no unescaping.
+/// All non-empty values of a query parameter.
 fn values<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = String> + 'a {
     query
         .split('&')
         .filter_map(|pair| pair.split_once('='))
         .filter(move |(key, value)| *key == name && !value.is_empty())
-        .map(|(_, value)| value.to_string())
+        .map(|(_, value)| percent::decode(value).into_owned())
 }

@@ -88,8 +88,8 @@ impl FrameScanner {
 /// The ping policy's state for one connection.
 #[derive(Debug)]
 struct Policy {
-    /// Minimum time between pings while calls are open.
-    between_min: Duration,
+    /// Minimum time between pings while calls are open. `None` permits any pings.
+    between_min: Option<Duration>,
     open: BTreeSet<u32>,
     last_stream: u32,
     last_ping: Option<Instant>,
@@ -115,7 +115,8 @@ impl Policy {
     }
 
     fn pinged(&mut self, now: Instant) {
-        let least = if self.open.is_empty() { IDLE_MIN } else { self.between_min };
+        let Some(between_min) = self.between_min else { return };
+        let least = if self.open.is_empty() { IDLE_MIN } else { between_min };
         if std::mem::take(&mut self.sent) {
             self.early_pings = 0;
         } else if self.last_ping.is_some_and(|last| now < last + least) {
@@ -177,8 +178,8 @@ pub struct PingLimited<C> {
 }
 
 impl<C> PingLimited<C> {
-    /// `between_min`: minimum time between pings while calls are open.
-    pub fn new(connection: C, between_min: Duration, client: Option<SocketAddr>) -> PingLimited<C> {
+    /// `between_min`: minimum time between pings while calls are open. `None` permits any pings.
+    pub fn new(connection: C, between_min: Option<Duration>, client: Option<SocketAddr>) -> PingLimited<C> {
         let policy = Policy {
             between_min,
             open: BTreeSet::new(),

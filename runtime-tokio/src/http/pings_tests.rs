@@ -27,7 +27,7 @@ struct Connection {
 impl Connection {
     async fn new(between_min: Duration) -> Connection {
         let (client, server) = duplex(4096);
-        let mut connection = Connection { client, server: PingLimited::new(server, between_min, None) };
+        let mut connection = Connection { client, server: PingLimited::new(server, Some(between_min), None) };
         assert!(connection.sends(PREFACE).await);
         connection
     }
@@ -135,7 +135,7 @@ async fn frame_headers_are_found_however_the_bytes_are_split() {
 #[tokio::test]
 async fn other_protocols_are_passed_on() {
     let (client, server) = duplex(4096);
-    let mut connection = Connection { client, server: PingLimited::new(server, HOUR, None) };
+    let mut connection = Connection { client, server: PingLimited::new(server, Some(HOUR), None) };
     assert!(connection.sends(b"PRI HTTP/1.1\r\n").await);
     for _ in 0..10 {
         assert!(connection.sends(&ping()).await);

@@ -5,11 +5,13 @@ use super::{
     cork::cork,
     expiring::ExpiringStreams,
     gateway,
+    http1::{self, HeadTimeout},
     metrics::Metrics,
     pages,
     pings::PingLimited,
+    preface::sniff,
     streams::{ShortCalls, Streams},
-    v2,
+    target, v2,
 };
 use crate::{
     Running,
@@ -23,19 +25,18 @@ use crate::{
 };
 use detcd_authority::LenientAuthority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::{
-    rt::{TokioIo, TokioTimer},
-    server::conn::auto,
-};
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     convert::Infallible,
+    future::ready,
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
+use tokio::time::timeout;
 use tonic::body::Body;
 
 /// Flow-control window of a stream in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
@@ -50,8 +51,8 @@ const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 /// Maximum number of streams that a client reset before they were accepted, as after timeouts during a pause. They are
 /// accepted in the poll that reads them, and tokio's budget ends a poll long before this many have arrived.
 const RESET_STREAMS_MAX: usize = 1 << 20;
-/// Maximum time for the headers of an HTTP/1 request, which includes the idle time of a kept connection.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// Maximum wait for the first bytes after a TLS handshake, and on a port for gRPC only. Elsewhere etcd has no limit.
+const SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Limits of one client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,23 +202,76 @@ pub(super) async fn serve_connection(
     mut stopping: Stopping,
     limits: Limits,
 ) {
-    let streams = Streams::default();
-    let mut builder = auto::Builder::new(ExpiringStreams(streams.clone()));
-    match handler.kind() {
-        None | Some(Kind::Clients(Clients { traffic: Traffic::All, .. })) => {}
-        Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })) => builder = builder.http2_only(),
-        // Go's server speaks HTTP/2 only over TLS.
-        Some(_) if stream.is_secure() => {}
-        Some(Kind::Clients(Clients { traffic: Traffic::Http, .. }) | Kind::Metrics) => {
-            builder = builder.http1_only()
+    let common_name = stream.common_name().map(CommonName);
+    let is_traced = match &handler.0 {
+        Responder::Member(member) => member.services.is_traced(),
+        Responder::Other(_) => false,
+    };
+    let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
+    let client =
+        Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
+    let address = client.address;
+    let is_grpc_only = matches!(handler.kind(), Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })));
+    // etcd serves a TLS port with Go's HTTP/2 server, which permits any pings, unless it is for gRPC only or a proxy's.
+    let limits_pings = !client.is_secure || is_grpc_only || handler.kind().is_none();
+    let ping_interval_min = limits_pings.then_some(limits.client_ping_interval_min);
+    let (stream, cork) = cork(stream);
+    let stream = LenientAuthority::new(PingLimited::new(stream, ping_interval_min, address));
+    let silence_max = if client.is_secure || is_grpc_only { SILENCE_MAX } else { Duration::MAX };
+    let sniffed = tokio::select! {
+        sniffed = timeout(silence_max, sniff(stream)) => sniffed,
+        () = stopping.drained() => return,
+    };
+    let Ok(Ok(stream)) = sniffed else { return };
+    let lookahead = Arc::new(Lookahead::default());
+    if !stream.is_http2 {
+        if is_grpc_only {
+            return closed::log(address, "HTTP/1 on a port for gRPC only: use --listen-client-http-urls");
+        }
+        let service = service_fn(move |request| Answering(answer(&handler, &client, &lookahead, request)));
+        let mut connection = pin!(http1::connection(stream, HeadTimeout::CLIENTS, service).with_upgrades());
+        tokio::select! {
+            ended = connection.as_mut() => return ended.unwrap_or_else(|error| closed::log_error(address, &error)),
+            () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+        }
+        tokio::select! {
+            _ = connection => return,
+            () = stopping.cut() => return,
         }
     }
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).title_case_headers(true);
+    let streams = Streams::default();
+    let builder = http2_builder(streams.clone(), limits, client.is_secure);
+    let mut calls = ShortCalls::of(streams.clone(), {
+        let (handler, lookahead) = (handler.clone(), lookahead.clone());
+        move || handler.prepare_reads(&lookahead)
+    });
+    let service = service_fn(move |request: Request<Incoming>| {
+        // The calls of a proxy wait for tasks and channels.
+        streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
+        Answering(answer(&handler, &client, &lookahead, request))
+    });
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        // `PingLimited` logs the reason of a GOAWAY.
+        _ = calls.run_with(cork.turn(connection.as_mut())) => return,
+        () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+    }
+    tokio::select! {
+        _ = calls.run_with(cork.turn(connection)) => {}
+        () = stopping.cut() => {}
+    }
+}
+
+fn http2_builder(
+    streams: Streams,
+    limits: Limits,
+    is_secure: bool,
+) -> http2::Builder<ExpiringStreams<Streams>> {
+    let mut builder = http2::Builder::new(ExpiringStreams(streams));
     builder
-        .http2()
         .timer(TokioTimer::new())
         // Without TLS, HTTP/2 carries only gRPC, whose responses have no date.
-        .auto_date_header(stream.is_secure())
+        .auto_date_header(is_secure)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(STREAM_WINDOW)
         .max_concurrent_streams(limits.concurrent_streams)
@@ -228,39 +282,7 @@ pub(super) async fn serve_connection(
         .max_local_error_reset_streams(None)
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout);
-    let common_name = stream.common_name().map(CommonName);
-    let is_traced = match &handler.0 {
-        Responder::Member(member) => member.services.is_traced(),
-        Responder::Other(_) => false,
-    };
-    let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
-    let client =
-        Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
-    let address = client.address;
-    let (stream, cork) = cork(stream);
-    let stream = LenientAuthority::new(PingLimited::new(stream, limits.client_ping_interval_min, address));
-    let lookahead = Arc::new(Lookahead::default());
-    let mut calls = ShortCalls::of(streams.clone(), {
-        let (handler, lookahead) = (handler.clone(), lookahead.clone());
-        move || handler.prepare_reads(&lookahead)
-    });
-    let service = service_fn(move |request: Request<Incoming>| {
-        // The calls of a proxy wait for tasks and channels.
-        streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
-        Answering(answer(&handler, &client, &lookahead, request))
-    });
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
-    let mut cutting = stopping.clone();
-    tokio::select! {
-        ended = calls.run_with(cork.turn(connection.as_mut())) => {
-            return ended.unwrap_or_else(|error| closed::log_error(address, &*error));
-        }
-        () = stopping.drained() => connection.as_mut().graceful_shutdown(),
-    }
-    tokio::select! {
-        _ = calls.run_with(cork.turn(connection)) => {}
-        () = cutting.cut() => {}
-    }
+    builder
 }
 
 /// An answer that cannot fail. With a combinator in its place, the compiler cannot prove that a connection is `Send`.
@@ -286,7 +308,13 @@ fn answer(
         Responder::Other(responder) => {
             let request = match client.is_call(&request) {
                 true => request.map(Body::new),
-                false => ReadToEnd::of(request).map(Body::new),
+                false => {
+                    let mut request = ReadToEnd::of(request).map(Body::new);
+                    if let Some(response) = target::resolve(&mut request, profile::is_subtree) {
+                        return Box::pin(ready(response.map(Body::new)));
+                    }
+                    request
+                }
             };
             return responder.clone().respond(client.clone(), request);
         }
@@ -309,10 +337,18 @@ fn answer(
     member.services.call(client.address, lookahead.note(request))
 }
 
-async fn answer_http(member: &MemberHandler, client: Client, request: Request<ReadToEnd>) -> Response<Body> {
+async fn answer_http(
+    member: &MemberHandler,
+    client: Client,
+    mut request: Request<ReadToEnd>,
+) -> Response<Body> {
     let MemberHandler { services, access, metrics, kind, v2 } = member;
     let Kind::Clients(Clients { gateway, .. }) = *kind else {
-        return pages::dated(pages::for_metrics(services.node(), metrics, &request).await).map(Body::new);
+        let response = match target::resolve(&mut request, |_| false) {
+            Some(response) => response,
+            None => pages::for_metrics(services.node(), metrics, &request).await,
+        };
+        return pages::dated(response).map(Body::new);
     };
     let client_ip = client.address.map(|address| address.ip());
     // A certificate already prevents DNS rebinding: a browser rejects the foreign name.
@@ -321,6 +357,12 @@ async fn answer_http(member: &MemberHandler, client: Client, request: Request<Re
     {
         return rejected(&host).map(Body::new);
     }
+    let is_subtree = |path: &str| (gateway && gateway::is_subtree(path)) || profile::is_subtree(path);
+    let resolved = match v2 {
+        // Its paths are keys, which it cleans itself.
+        Some(_) if v2::serves(request.uri().path()) => None,
+        _ => target::resolve(&mut request, is_subtree),
+    };
     let common_name = kind.user(client.common_name).filter(|name| !name.0.is_empty());
     if common_name.is_some()
         && gateway
@@ -331,14 +373,15 @@ async fn answer_http(member: &MemberHandler, client: Client, request: Request<Re
     }
     let asked = request.headers().clone();
     let uri = request.uri().clone();
-    let mut answer = match gateway::path(uri.path()) {
+    let mut answer = match (resolved, gateway::path(uri.path())) {
         // A CORS preflight request.
         _ if request.method() == Method::OPTIONS => answer::empty(StatusCode::OK).map(Body::new),
-        Some(path) if gateway && gateway::socket::is_upgrade(request.headers()) => {
+        (Some(response), _) => response.map(Body::new),
+        (_, Some(path)) if gateway && gateway::socket::is_upgrade(request.headers()) => {
             gateway::socket::open(services, client_ip, path, request)
         }
-        Some(path) if gateway => gateway::answer(services, client_ip, &path, request).await,
-        None if profile::serves(uri.path()) => profile::answer(request).await.map(Body::new),
+        (_, Some(path)) if gateway => gateway::answer(services, client_ip, &path, request).await,
+        _ if profile::serves(uri.path()) => profile::answer(request).await.map(Body::new),
         _ => match v2.as_ref().filter(|_| v2::serves(uri.path())) {
             Some(v2) => {
                 let audit = services.audit_log().map(|log| (log, client.address));
@@ -361,7 +404,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 fn rejected(host: &str) -> Answer {
-    tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+    crate::warn_throttled!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     let lines = [
         format!("This member does not accept requests for the host name {host:?}.\n"),
         format!("Add the name to its list (etcd --host-whitelist {host:?}), or use TLS."),

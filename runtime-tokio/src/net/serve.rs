@@ -16,6 +16,10 @@ use super::{
 use crate::{
     answer::{self, Answer, json, text},
     clock,
+    http::{
+        http1::{self, HeadTimeout},
+        target,
+    },
     read_to_end::ReadToEnd,
     socket,
     stop::Stopping,
@@ -30,8 +34,7 @@ use detcd_driver::{
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
-use hyper::{server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::service_fn;
 use std::{convert::Infallible, future::Future, sync::Arc};
 use tokio::sync::Notify;
 
@@ -57,8 +60,12 @@ pub(super) async fn serve_connection(
     let seat = stream.seat();
     let service = service_fn(|request| {
         let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
-        let (request, seat) = (ReadToEnd::of(request), seat.clone());
+        let (mut request, seat) = (ReadToEnd::of(request), seat.clone());
         async move {
+            let is_subtree = |path: &str| matches!(path, "/raft/stream" | "/members/promote");
+            if let Some(response) = target::resolve(&mut request, is_subtree) {
+                return Ok(response.map(Either::Left));
+            }
             placement.move_for(request.uri().path()).await;
             Ok::<_, Infallible>(match opening.wait(request.headers()).await {
                 Some((net, front)) => {
@@ -71,8 +78,7 @@ pub(super) async fn serve_connection(
             })
         }
     });
-    let connection =
-        http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service);
+    let connection = http1::connection(stream, HeadTimeout::PEERS, service);
     tokio::select! {
         // The links report a disconnected peer.
         _ = connection => {}

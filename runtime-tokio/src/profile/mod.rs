@@ -67,7 +67,12 @@ const INDEX: &str = "<!DOCTYPE html>
 
 /// Whether [`answer`] serves this path. It serves none before [`start`].
 pub fn serves(path: &str) -> bool {
-    heap::is_on() && (path.starts_with(ROOT) || path == ROOT.trim_end_matches('/'))
+    heap::is_on() && path.starts_with(ROOT)
+}
+
+/// Whether this is the root of the served paths without its slash.
+pub fn is_subtree(path: &str) -> bool {
+    heap::is_on() && ROOT.strip_suffix('/') == Some(path)
 }
 
 pub async fn answer<B>(request: Request<B>) -> Answer
@@ -81,11 +86,7 @@ where
     let time = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let time = time.filter(|time| !time.is_zero());
     match path.strip_prefix(ROOT) {
-        None => {
-            let mut answer = answer::empty(StatusCode::MOVED_PERMANENTLY);
-            answer.headers_mut().insert(header::LOCATION, HeaderValue::from_static(ROOT));
-            answer
-        }
+        None => answer::not_found(),
         Some("") => {
             let mut answer = plain(StatusCode::OK, INDEX.to_string());
             let html = HeaderValue::from_static("text/html; charset=utf-8");

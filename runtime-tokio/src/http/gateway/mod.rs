@@ -49,6 +49,11 @@ pub fn path(uri_path: &str) -> Option<String> {
     }
 }
 
+/// Whether this is the root of the gateway without its slash.
+pub fn is_subtree(path: &str) -> bool {
+    ROOT.strip_suffix('/') == Some(path)
+}
+
 /// Answers a request. `path` is the result of [`path`].
 pub async fn answer<B: RequestBody>(
     services: &Services,

@@ -74,7 +74,7 @@ pub fn open(
                 let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
                 run_call(&services, caller, &path, asked, socket).await;
             }
-            Err(error) => tracing::warn!(error = error.to_string(), "websocket upgrade failed"),
+            Err(error) => crate::warn_throttled!(error = error.to_string(), "websocket upgrade failed"),
         }
     });
     response

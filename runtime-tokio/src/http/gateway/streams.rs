@@ -64,7 +64,7 @@ impl<B: RequestBody> Body for Requests<B> {
                 Ok(Some(frame)) => return Poll::Ready(Some(Ok(Frame::data(frame)))),
                 Ok(None) => {}
                 Err(why) => {
-                    tracing::warn!(error = why, "Failed to decode request");
+                    crate::warn_throttled!(error = why, "Failed to decode request");
                     self.ended = true;
                     break;
                 }
