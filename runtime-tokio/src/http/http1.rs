@@ -79,7 +79,7 @@ where
     builder.serve_connection(TokioIo::new(stream), Tracked { service, progress })
 }
 
-/// What the stream, the service and the timer of a connection tell each other. One task polls all three.
+/// The state that the stream, the service and the timer of a connection share. One task polls all three.
 #[derive(Default)]
 struct Progress {
     /// Bytes have arrived since hyper began to wait for a request.

@@ -1,4 +1,4 @@
-//! What Go's `ServeMux` does with the target of a request before it chooses a handler, for every port.
+//! Cleans the target of a request on every port, as Go's `ServeMux` does before it chooses a handler.
 use crate::{
     answer::{self, Answer},
     percent,

@@ -21,7 +21,7 @@ pub enum Security {
     Either(Arc<Tls>),
 }
 
-/// What a client has revealed about itself before it is rejected.
+/// The names that a client has sent before it is rejected, for the log.
 #[derive(Default)]
 struct Revealed {
     server_name: String,
