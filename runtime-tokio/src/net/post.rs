@@ -1,11 +1,14 @@
 //! `POST /raft`: one message to a peer that has no stream from this member.
-use super::{call::PROTOBUF, client::Connection, dial::failure, links::Net};
+use super::{call::PROTOBUF, client::Connection, dial::failure, links::Net, wire::CHUNK_BYTES};
 use crate::warn_throttled;
 use bytes::Bytes;
 use detcd_driver::transport::{ConnectionId, Failure};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 use tokio::time::timeout;
 
 /// etcd's error for a message from a removed member.
@@ -49,8 +52,9 @@ async fn request(
         Some(connection) => connection,
         None => net.connect(url).await.map_err(failure)?,
     };
+    let wait_max = wait_max(net.read_timeout(), body.len());
     let response = connection
-        .request(net.identity(), Method::POST, "/raft", &PROTOBUF, body, net.read_timeout())
+        .request(net.identity(), Method::POST, "/raft", &PROTOBUF, body, wait_max)
         .await
         .map_err(failure)?;
     let status = response.status();
@@ -68,4 +72,20 @@ async fn request(
     } else {
         failure(error)
     })
+}
+
+/// A large message on a slow link gets as much time as on a stream: a timeout for each chunk.
+fn wait_max(timeout: Duration, bytes: usize) -> Duration {
+    timeout.saturating_mul(u32::try_from(1 + bytes / CHUNK_BYTES).unwrap_or(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timeout_grows_with_the_message() {
+        let seconds = |bytes| wait_max(Duration::from_secs(5), bytes).as_secs();
+        assert_eq!([seconds(100), seconds(1 << 20)], [5, 85]);
+    }
 }

@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 /// Arrivals queued for the driver. Beyond it, connections are not read.
 const ARRIVALS_MAX: usize = 4096;
 /// Maximum size of one chunk of a stream.
-const CHUNK_BYTES: usize = 64 * 1024;
+pub const CHUNK_BYTES: usize = 64 * 1024;
 
 pub struct HttpWire {
     net: Weak<Shared>,
