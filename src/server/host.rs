@@ -42,8 +42,8 @@ impl Host for Machine {
         Box::pin(net::versions(members, asker, &self.0))
     }
 
-    fn are_same_urls(&self, one: &[String], other: &[String]) -> bool {
-        urls::same(one, other).unwrap_or(false)
+    fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String> {
+        urls::same(one, other)
     }
 }
 

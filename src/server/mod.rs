@@ -97,13 +97,12 @@ pub fn main(args: &[String]) -> ExitCode {
     }
     raise_open_files_limit();
     if socket::descriptor_limit() <= socket::RESERVE_MIN {
-        tracing::error!(
-            fatal = true,
+        // etcd exits here. Released versions of detcd start, so the budget shrinks instead.
+        tracing::warn!(
             limit = socket::descriptor_limit(),
             "recommended-limit" = socket::RESERVE_MIN,
             "file descriptor limit of etcd process is too low; please set higher"
         );
-        return ExitCode::FAILURE;
     }
     settings.advertise_default_host();
     match serve(&settings) {

@@ -143,15 +143,12 @@ fn the_soft_limit_is_raised_but_not_for_children() {
 }
 
 #[test]
-fn a_member_needs_more_than_150_descriptors() {
+fn a_member_with_few_descriptors_warns_and_serves() {
     let folder = Folder::new("low-limit");
     let mut member = alone(&folder);
     member.descriptors = Some((64, 64));
-    member.start();
-    assert_eq!(member.wait_ended().code(), Some(1));
-    member.wait_for_line("file descriptor limit of etcd process is too low; please set higher");
-    member.descriptors = Some((151, 151));
     member.start_healthy();
+    member.wait_for_line("file descriptor limit of etcd process is too low; please set higher");
     assert_eq!(stdout_of(member.etcdctl(&["put", "a", "b"])), "OK\n");
 }
 

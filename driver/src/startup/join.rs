@@ -15,6 +15,17 @@ use std::path::Path;
 /// How long the other peers get after the first member list. That one may be from a member that lags.
 pub const LATE_ANSWERS: Span = Span::millis(100);
 
+/// A failed lookup of a peer's name is retried for 30 s, as in etcd: an orchestrator can publish the name after the start.
+const RESOLVE_RETRY: Span = Span::secs(1);
+const RESOLVE_RETRIES: usize = 30;
+
+/// The flags do not fit the cluster.
+#[derive(Debug, PartialEq, Eq)]
+struct Mismatch {
+    why: String,
+    is_lookup_failed: bool,
+}
+
 /// The flags of a member that has no WAL.
 pub struct Joining {
     pub name: String,
@@ -46,7 +57,12 @@ impl Joining {
         let (remote, later) =
             lists.map_err(|why| format!("cannot fetch cluster info from peer urls: {why}"))?;
         let me = self
-            .place_in(&remote, |one, other| host.are_same_urls(one, other))
+            .await_place_in(
+                &remote,
+                |one, other| host.are_same_urls(one, other),
+                || host.sleep(RESOLVE_RETRY),
+            )
+            .await
             .map_err(|why| format!("error validating peerURLs {}: {why}", describe(&remote)))?;
         reject_lost(me, &remote, &later, data_dir)?;
         let others = others_of(&remote, me);
@@ -68,31 +84,54 @@ impl Joining {
         others.flat_map(|member| member.peer_urls.iter().cloned()).collect()
     }
 
+    async fn await_place_in<Pause: Future<Output = ()>>(
+        &self,
+        remote: &Remote,
+        are_same: impl Fn(&[String], &[String]) -> Result<bool, String>,
+        pause: impl Fn() -> Pause,
+    ) -> Result<MemberId, String> {
+        for _ in 0..RESOLVE_RETRIES {
+            match self.place_in(remote, &are_same) {
+                Err(Mismatch { is_lookup_failed: true, .. }) => pause().await,
+                placed => return placed.map_err(|mismatch| mismatch.why),
+            }
+        }
+        self.place_in(remote, &are_same).map_err(|mismatch| mismatch.why)
+    }
+
     /// This member's ID in the cluster. The cluster must have exactly the listed members, compared by URL.
     fn place_in(
         &self,
         remote: &Remote,
-        are_same: impl Fn(&[String], &[String]) -> bool,
-    ) -> Result<MemberId, String> {
+        are_same: impl Fn(&[String], &[String]) -> Result<bool, String>,
+    ) -> Result<MemberId, Mismatch> {
         let listed = &self.listed;
+        let mismatch = |why| Mismatch { why, is_lookup_failed: false };
         if remote.members.len() != listed.len() {
-            return Err("member count is unequal".to_string());
+            return Err(mismatch("member count is unequal".to_string()));
         }
         let mut me = None;
         for member in &remote.members {
-            let Some(local) = listed.iter().find(|local| are_same(&local.peer_urls, &member.peer_urls))
-            else {
-                let (id, urls) = (member.id, member.peer_urls.join(" "));
-                return Err(format!(
-                    "PeerURLs: no match found for existing member ({id}, [{urls}]), last resolver error (<nil>)"
-                ));
+            let mut error = None;
+            let resolves_alike = |local: &&Member| {
+                are_same(&local.peer_urls, &member.peer_urls).map_err(|why| error = Some(why)) == Ok(true)
+            };
+            // Equal texts need no lookup, which could be slow.
+            let equal = listed.iter().find(|local| local.peer_urls == member.peer_urls);
+            let Some(local) = equal.or_else(|| listed.iter().find(resolves_alike)) else {
+                let (id, urls, last) =
+                    (member.id, member.peer_urls.join(" "), error.as_deref().unwrap_or("<nil>"));
+                let why = format!(
+                    "PeerURLs: no match found for existing member ({id}, [{urls}]), last resolver error ({last})"
+                );
+                return Err(Mismatch { why, is_lookup_failed: error.is_some() });
             };
             if local.name == self.name {
                 me = Some(member.id);
             }
         }
         // Two members can match the same entry.
-        me.ok_or_else(|| format!("PeerURLs: no match found for local member {:?}", self.name))
+        me.ok_or_else(|| mismatch(format!("PeerURLs: no match found for local member {:?}", self.name)))
     }
 }
 
@@ -218,13 +257,36 @@ mod tests {
         let listed =
             vec![Member { name: "a".into(), ..member(1, 1) }, Member { name: "b".into(), ..member(2, 2) }];
         let joining = Joining { name: "b".into(), listed, is_new: false, max_learners: 1 };
-        let place =
-            |members| joining.place_in(&Remote { cluster: ClusterId(7), members }, |one, other| one == other);
+        let place = |members| {
+            let placed =
+                joining.place_in(&Remote { cluster: ClusterId(7), members }, |one, other| Ok(one == other));
+            placed.map_err(|mismatch| mismatch.why)
+        };
         assert_eq!(place(vec![member(10, 2), member(11, 1)]), Ok(MemberId(10)));
         assert_eq!(place(vec![member(10, 2)]), Err("member count is unequal".to_string()));
         let why = "PeerURLs: no match found for existing member (b, [http://127.0.0.1:9]), last resolver error (<nil>)";
         assert_eq!(place(vec![member(10, 2), member(11, 9)]), Err(why.to_string()));
         assert_eq!(joining.others(), ["http://127.0.0.1:1"]);
+    }
+
+    #[test]
+    fn a_joining_member_waits_for_names_to_resolve() {
+        use futures_util::FutureExt as _;
+        let listed = vec![Member { name: "a".into(), ..member(1, 1) }];
+        let joining = Joining { name: "a".into(), listed, is_new: false, max_learners: 1 };
+        let remote = Remote { cluster: ClusterId(7), members: vec![member(10, 2)] };
+        let place = |published_after: usize, is_same| {
+            let pauses = std::cell::Cell::new(0);
+            let are_same = |_: &[String], _: &[String]| match pauses.get() < published_after {
+                true => Err("no such host".to_string()),
+                false => Ok(is_same),
+            };
+            let placed = joining.await_place_in(&remote, are_same, || async { pauses.set(pauses.get() + 1) });
+            (placed.now_or_never().unwrap(), pauses.get())
+        };
+        assert_eq!(place(3, true), (Ok(MemberId(10)), 3));
+        assert!(matches!(place(0, false), (Err(why), 0) if why.ends_with("(<nil>)")));
+        assert!(matches!(place(99, true), (Err(why), 30) if why.ends_with("(no such host)")));
     }
 
     #[test]

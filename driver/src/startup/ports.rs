@@ -99,8 +99,8 @@ pub trait Host: Sync {
         members: &'a [Member],
         asker: Asker,
     ) -> BoxFuture<'a, Vec<(MemberId, Versions)>>;
-    /// Whether two lists of URLs resolve to the same addresses.
-    fn are_same_urls(&self, one: &[String], other: &[String]) -> bool;
+    /// Whether two lists of URLs resolve to the same addresses. Fails if a lookup fails.
+    fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String>;
 }
 
 /// A cluster as described by one of its members.

@@ -34,12 +34,12 @@ pub struct Transport<W> {
     /// The members named by an earlier `set_peers`, but not by the last.
     dropped: BTreeSet<MemberId>,
     removed: BTreeSet<MemberId>,
-    /// `None` while there is no peer, so that a lone member has no timer.
+    /// `None` without peers: a lone member needs no timer.
     next_beat: Option<Moment>,
     beats: u64,
 }
 
-/// What the links to all peers share.
+/// The state that the links to all peers share.
 struct Local<W> {
     me: MemberId,
     settings: Settings,

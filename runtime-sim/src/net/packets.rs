@@ -1,4 +1,4 @@
-//! What travels between sockets. As on a TCP connection, the bytes of a stream arrive in order, and no byte arrives after a
+//! Packets between sockets. As on a TCP connection, the bytes of a stream arrive in order, and no byte arrives after a
 //! lost one.
 //!
 //! A connection depends only on the link in the direction of its messages, so that a one-way cut stays one-way.

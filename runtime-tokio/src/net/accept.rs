@@ -40,7 +40,7 @@ pub async fn serve(
     }
 }
 
-/// Whether a path belongs to Raft's links, whose connections are never evicted.
+/// Whether a path belongs to Raft's links, whose requests are never evicted.
 pub(super) fn is_link(path: &str) -> bool {
     path == "/raft" || path.starts_with("/raft/")
 }

@@ -169,7 +169,7 @@ pub struct Dialer {
     pub server_name: Option<String>,
     /// A connection without data for this long is closed.
     pub read_timeout: Duration,
-    /// A stream whose queue stays full for this long is closed; the peer dials again.
+    /// A stream whose connection takes no byte for this long is closed; the peer dials again.
     pub write_timeout: Duration,
     /// The source address of the connections; `None` leaves it to the kernel.
     pub source: Option<IpAddr>,

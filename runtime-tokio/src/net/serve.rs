@@ -72,7 +72,11 @@ pub(super) async fn serve_connection(
                     let is_link = super::accept::is_link(request.uri().path());
                     let is_ours = || net.identity().mismatch(request.headers()).is_none();
                     let _request = seat.begin_request(is_link && is_ours());
-                    answer(net, front, cut, request).await
+                    let response = answer(net, front, cut, request).await;
+                    if matches!(response.body(), Either::Right(_)) {
+                        seat.release();
+                    }
+                    response
                 }
                 None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
             })

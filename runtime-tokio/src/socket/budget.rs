@@ -1,12 +1,12 @@
 //! Divides the file descriptors of the process, so that connections cannot take those that files and peers need.
 //!
 //! Only connections are counted. The part of the limit that no count covers is left for the WAL, checkpoints, spill files,
-//! the archive, name lookups and Raft's outgoing links.
+//! the archive, name lookups, and Raft's streams and outgoing links.
 use super::seats::{Port, Seats};
 use rustix::process::{Resource, getrlimit};
 use std::sync::{Arc, OnceLock};
 
-/// The descriptors that etcd withholds from clients. A member needs a higher limit than this.
+/// The descriptors that etcd withholds from clients. etcd needs a higher limit than this.
 pub const RESERVE_MIN: usize = 150;
 const RESERVE_MAX: usize = 4096;
 /// The descriptors that a proxy withholds from clients.
@@ -32,12 +32,12 @@ pub fn descriptor_limit() -> usize {
 
 impl Budget {
     pub fn of_member(limit: usize) -> Budget {
-        let reserve = (limit / 8).clamp(RESERVE_MIN, RESERVE_MAX);
+        let reserve = (limit / 8).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 4 * 3);
         Budget {
             clients: limit.saturating_sub(reserve).max(1),
-            peers: reserve * 4 / 15,
-            metrics: reserve / 15,
-            calls_per_peer: reserve * 2 / 25,
+            peers: (reserve * 4 / 15).max(1),
+            metrics: (reserve / 15).max(1),
+            calls_per_peer: (reserve * 2 / 25).max(1),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Limits the accepted connections of a port. Each connection holds a seat until it closes.
 //!
 //! A limit alone would let idle connections lock out peers and health probes. So a connection that waits for a seat evicts
-//! the connection whose grace period expired first. Raft's links, and clients that have sent a byte, are never evicted.
+//! the connection whose grace period expired first. Clients that have sent a byte, and Raft's requests in progress, are
+//! never evicted. Raft's streams give their seats back: the membership bounds their number, and a cluster of any size needs them.
 use futures_util::task::AtomicWaker;
 use pin_project_lite::pin_project;
 use std::{
@@ -61,7 +62,15 @@ struct Occupant {
     /// Set for good, under the lock of the seats: the connection cannot be evicted, or has closed.
     is_settled: AtomicBool,
     is_evicted: AtomicBool,
+    /// The seat is free again.
+    is_released: AtomicBool,
     waker: AtomicWaker,
+}
+
+enum Protection {
+    For(Duration),
+    UntilChanged,
+    ForGood,
 }
 
 /// The place of one connection. It must be dropped after the socket.
@@ -126,6 +135,7 @@ impl Seats {
                 seats: self.clone(),
                 is_settled: false.into(),
                 is_evicted: false.into(),
+                is_released: false.into(),
                 waker: AtomicWaker::new(),
             });
             let grace = if self.port == Port::Client { BUSY_GRACE } else { IDLE_GRACE };
@@ -178,17 +188,26 @@ impl Occupant {
         if is_crowded { IDLE_GRACE } else { BUSY_GRACE }
     }
 
-    /// Starts a new grace period; `None` protects the connection for good. Cancels an eviction that has not happened yet.
-    fn protect(self: &Arc<Self>, grace: Option<Duration>) {
+    /// Cancels an eviction that has not happened yet.
+    fn protect(self: &Arc<Self>, protection: Protection) {
         let mut state = self.seats.lock();
         if self.is_settled.load(SeqCst) {
             return;
         }
         state.unlist(self.id);
         self.is_evicted.store(false, SeqCst);
-        match grace {
-            Some(grace) => state.list(self, Instant::now() + grace),
-            None => self.is_settled.store(true, SeqCst),
+        match protection {
+            Protection::For(grace) => state.list(self, Instant::now() + grace),
+            Protection::UntilChanged => {}
+            Protection::ForGood => self.is_settled.store(true, SeqCst),
+        }
+    }
+
+    fn release(self: &Arc<Self>) {
+        self.protect(Protection::ForGood);
+        if !self.is_released.swap(true, SeqCst) {
+            self.seats.lock().taken -= 1;
+            self.seats.freed.notify_one();
         }
     }
 }
@@ -204,29 +223,37 @@ impl Seat {
         if self.is_silent {
             self.is_silent = false;
             let occupant = &self.occupant;
-            occupant.protect((occupant.seats.port != Port::Client).then(|| occupant.handshake_grace()));
+            occupant.protect(match occupant.seats.port {
+                Port::Client => Protection::ForGood,
+                Port::Peer | Port::Metrics => Protection::For(occupant.handshake_grace()),
+            });
         }
     }
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        self.occupant.protect(None);
-        self.occupant.seats.lock().taken -= 1;
-        self.occupant.seats.freed.notify_one();
+        self.occupant.release();
     }
 }
 
 impl SeatHandle {
     /// Notes a request on the peer port. `is_link`: it carries Raft messages or a snapshot of this cluster.
     pub fn begin_request(&self, is_link: bool) -> RequestGuard {
-        self.protect((!is_link).then_some(BUSY_GRACE));
+        self.protect(if is_link { Protection::UntilChanged } else { Protection::For(BUSY_GRACE) });
         RequestGuard(self.clone())
     }
 
-    fn protect(&self, grace: Option<Duration>) {
+    /// Frees the seat while the connection stays open, for a stream that the transport has accepted.
+    pub fn release(&self) {
+        if let Some(occupant) = &self.0 {
+            occupant.release();
+        }
+    }
+
+    fn protect(&self, protection: Protection) {
         if let Some(occupant) = self.0.as_ref().filter(|occupant| !occupant.is_settled.load(SeqCst)) {
-            occupant.protect(grace);
+            occupant.protect(protection);
         }
     }
 
@@ -238,7 +265,7 @@ impl SeatHandle {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.0.protect(Some(IDLE_GRACE));
+        self.0.protect(Protection::For(IDLE_GRACE));
     }
 }
 

@@ -183,8 +183,8 @@ async fn refused_and_silent_addresses_are_passed_over() {
 #[test]
 fn the_budget_leaves_descriptors_for_files() {
     assert_eq!(Budget::of_member(1024), Budget { clients: 874, peers: 40, metrics: 10, calls_per_peer: 12 });
-    assert_eq!(Budget::of_member(151).clients, 1);
-    for limit in [151, 200, 1024, 4096, 65_536, 1 << 20, usize::MAX] {
+    assert_eq!(Budget::of_member(64), Budget { clients: 16, peers: 12, metrics: 3, calls_per_peer: 3 });
+    for limit in [200, 1024, 4096, 65_536, 1 << 20, usize::MAX] {
         let Budget { clients, peers, metrics, calls_per_peer } = Budget::of_member(limit);
         assert!(limit - clients - peers - metrics - calls_per_peer >= 88, "{limit}");
     }
@@ -192,7 +192,7 @@ fn the_budget_leaves_descriptors_for_files() {
     assert_eq!([64, 1024].map(|limit| Budget::of_grpc_proxy(limit).clients), [32, 944]);
 }
 
-/// Echoes bytes on a port with two seats. The byte `L` is a request of a Raft link.
+/// Echoes bytes on a port with two seats. The byte `P` begins a post that stays in progress, and `S` a stream.
 fn echo(port: Port) -> SocketAddr {
     let (mut listener, address) = listen("127.0.0.1:0", Options::DEFAULT);
     listener.seats = Seats::new(port, 2);
@@ -200,9 +200,14 @@ fn echo(port: Port) -> SocketAddr {
         loop {
             let mut stream = listener.accept().await;
             tokio::spawn(stream.seat().until_evicted(async move {
+                let mut posts = Vec::new();
                 while let Ok(byte) = stream.read_u8().await {
-                    let _request = stream.seat().begin_request(byte == b'L');
+                    let request = stream.seat().begin_request(byte != b'x');
+                    if byte == b'S' {
+                        stream.seat().release();
+                    }
                     stream.write_u8(byte).await.unwrap();
+                    posts.extend((byte == b'P').then_some(request));
                 }
             }));
         }
@@ -217,15 +222,23 @@ async fn is_served(stream: &mut TcpStream, byte: u8) -> bool {
 #[tokio::test]
 async fn a_full_peer_port_evicts_idle_connections_but_no_link() {
     let address = echo(Port::Peer);
+    let mut streams = Vec::new();
+    for _ in 0..5 {
+        let mut stream = connect(address).await;
+        assert!(is_served(&mut stream, b'S').await, "streams need no seat");
+        streams.push(stream);
+    }
     let mut link = connect(address).await;
-    assert!(is_served(&mut link, b'L').await);
+    assert!(is_served(&mut link, b'P').await);
     let mut silent = connect(address).await;
     let mut idle = connect(address).await;
     assert!(is_served(&mut idle, b'x').await);
     assert!(!is_served(&mut silent, b'x').await);
-    assert!(is_served(&mut connect(address).await, b'L').await);
+    assert!(is_served(&mut connect(address).await, b'P').await);
     assert!(!is_served(&mut idle, b'x').await);
-    assert!(is_served(&mut link, b'x').await);
+    for link in streams.iter_mut().chain([&mut link]) {
+        assert!(is_served(link, b'x').await);
+    }
 }
 
 #[tokio::test]

@@ -93,7 +93,7 @@ impl Host for SimHost {
         Box::pin(async move { members.iter().map(|member| (member.id, versions.clone())).collect() })
     }
 
-    fn are_same_urls(&self, one: &[String], other: &[String]) -> bool {
-        one == other
+    fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String> {
+        Ok(one == other)
     }
 }
