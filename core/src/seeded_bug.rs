@@ -329,8 +329,6 @@ bugs! {
         "a half-open stream from a peer is never dialled again";
     PostRetried = "post_retried", "own", "":
         "a posted message is sent again after a failure, although the peer may have it";
-    EncoderOutlivesStream = "encoder_outlives_stream", "own", "":
-        "a new stream of appends omits the term and index that only the previous stream carried";
     LossEndsLink = "loss_ends_link", "own", "":
         "after a dropped message, a peer counts as disconnected although its streams are open";
     StrangersStayUnknown = "strangers_stay_unknown", "own", "":

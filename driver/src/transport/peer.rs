@@ -2,10 +2,7 @@
 //!
 //! Sending never blocks. A message that cannot be sent is dropped and reported as `Lost`, so that the core probes instead of
 //! waiting for a response.
-use super::{
-    ConnectionId, Failure, LinkMeters, Local, Note, Stream, Wire, frame::Encoder, reader::Reader,
-    writer::Writer,
-};
+use super::{ConnectionId, Failure, LinkMeters, Local, Note, Stream, Wire, reader::Reader, writer::Writer};
 use crate::Arrival;
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment, SeededBug};
@@ -163,20 +160,18 @@ impl Peer {
 
     /// Takes a stream that the peer has dialled, in place of the previous stream of that kind.
     pub fn attach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) -> ConnectionId {
-        let previous = self.detach(local, stream).map(|writer| writer.encoder);
-        let kept = previous.filter(|_| local.settings.bugs.has(SeededBug::EncoderOutlivesStream));
+        self.detach(local, stream);
         let id = local.new_connection(self.id);
-        self.writers[stream as usize] = Some(Writer::new(id, kept.unwrap_or(Encoder::new(stream))));
+        self.writers[stream as usize] = Some(Writer::new(id, stream));
         id
     }
 
-    fn detach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) -> Option<Writer> {
-        let writer = self.writers[stream as usize].take()?;
+    fn detach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) {
+        let Some(writer) = self.writers[stream as usize].take() else { return };
         local.wire.close(writer.id);
         if !writer.is_idle() {
             self.report_lost(local, writer.queued().max(1));
         }
-        Some(writer)
     }
 
     pub fn next_chunk(&mut self, id: ConnectionId, bytes_max: usize) -> Option<Bytes> {

@@ -1,12 +1,12 @@
 //! A stream that a peer has dialled. It carries this member's messages to the peer.
-use super::{ConnectionId, Settings, frame::Encoder};
+use super::{ConnectionId, Settings, Stream, frame::Encoder};
 use bytes::{Bytes, BytesMut};
 use detcd_proto::raftpb::Message;
 use std::collections::VecDeque;
 
 pub struct Writer {
     pub id: ConnectionId,
-    pub encoder: Encoder,
+    encoder: Encoder,
     queue: VecDeque<Box<Message>>,
     /// Encoded frames that the connection has not taken yet.
     encoded: BytesMut,
@@ -15,7 +15,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(id: ConnectionId, encoder: Encoder) -> Writer {
+    pub fn new(id: ConnectionId, stream: Stream) -> Writer {
+        let encoder = Encoder::new(stream);
         Writer { id, encoder, queue: VecDeque::new(), encoded: BytesMut::new(), stalled_beats: 0 }
     }
 

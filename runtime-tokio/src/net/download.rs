@@ -1,11 +1,11 @@
 //! Receives snapshots from other members. The body of `POST /raft/snapshot` is the length of a message (eight bytes,
 //! big-endian), the message, and the database. `POST /raft/snapshot/from/<byte>-<digest>` resumes at that byte.
-use super::links::Net;
+use super::{body::Reader, links::Net};
 use crate::{
     answer::{self, Answer, json, text},
     read_to_end::ReadToEnd,
 };
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::Buf as _;
 use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_driver::{
     Inbound,
@@ -14,9 +14,6 @@ use detcd_driver::{
 };
 use detcd_proto::{Message as _, raftpb};
 use http::{Method, Request, StatusCode};
-use http_body_util::BodyExt as _;
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// Chunks queued for the driver; a chunk is one read from the socket.
 const CHUNKS_MAX: usize = 4;
@@ -36,8 +33,7 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
     if let Some(why) = net.identity().mismatch(request.headers()) {
         return text(StatusCode::PRECONDITION_FAILED, why);
     }
-    let mut body =
-        Reader { body: request.into_body(), read: BytesMut::new(), silence_max: net.read_timeout() };
+    let mut body = Reader::new(request.into_body(), net.read_timeout());
     let message = match read_message(&mut body).await {
         Ok(message) => message,
         Err(why) => {
@@ -74,50 +70,6 @@ pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>)
 enum Stopped {
     ByPeer(String),
     ByDriver,
-}
-
-/// The request body as a byte stream.
-struct Reader {
-    body: ReadToEnd,
-    read: BytesMut,
-    silence_max: Duration,
-}
-
-impl Reader {
-    /// The next bytes; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        if !self.read.is_empty() {
-            return Ok(Some(self.read.split().freeze()));
-        }
-        loop {
-            match timeout(self.silence_max, self.body.frame()).await {
-                Err(_) => return Err("i/o timeout".to_string()),
-                Ok(None) => return Ok(None),
-                Ok(Some(Err(_))) => return Err("unexpected EOF".to_string()),
-                Ok(Some(Ok(frame))) => {
-                    if let Ok(data) = frame.into_data()
-                        && !data.is_empty()
-                    {
-                        return Ok(Some(data));
-                    }
-                }
-            }
-        }
-    }
-
-    async fn exactly(&mut self, len: usize) -> Result<Bytes, String> {
-        while self.read.len() < len {
-            let before = std::mem::take(&mut self.read);
-            let more = self.next().await?;
-            self.read = before;
-            match more {
-                Some(more) => self.read.extend_from_slice(&more),
-                None if self.read.is_empty() => return Err("EOF".to_string()),
-                None => return Err("unexpected EOF".to_string()),
-            }
-        }
-        Ok(self.read.split_to(len).freeze())
-    }
 }
 
 async fn read_message(body: &mut Reader) -> Result<raftpb::Message, String> {

@@ -17,6 +17,7 @@
 //!
 //! The driver's [`Transport`](detcd_driver::transport::Transport) decides which connection a message takes, and when to dial.
 mod accept;
+mod body;
 mod call;
 pub mod client;
 mod dial;
@@ -46,5 +47,7 @@ pub use remote::{member_list, versions};
 pub use serve::PeerFront;
 pub use version::VersionJson;
 
+#[cfg(test)]
+mod body_tests;
 #[cfg(test)]
 mod tests;

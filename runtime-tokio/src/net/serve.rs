@@ -1,5 +1,6 @@
 //! The peer port: message streams, posted messages, and etcd's other paths.
 use super::{
+    body::Reader,
     call::{NOT_LEARNER, NOT_READY, PARTIAL_PATH},
     download,
     hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
@@ -33,7 +34,7 @@ use detcd_driver::{
 };
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Either, Full, Limited};
+use http_body_util::{Either, Full};
 use hyper::service::service_fn;
 use std::{convert::Infallible, future::Future, sync::Arc};
 use tokio::sync::Notify;
@@ -119,7 +120,7 @@ async fn answer(
         }
         "/members" => not_get(&request).unwrap_or_else(|| json(members::write(front.members()))),
         "/version" => version(&front, &request).await,
-        "/leases" | "/leases/internal" | renewals::PATH => lease(&front, request).await,
+        "/leases" | "/leases/internal" | renewals::PATH => lease(&net, &front, request).await,
         "/members/hashkv" => hash_kv(&net, &front, request).await,
         "/downgrade/enabled" => downgrade_enabled(&front, &request).await,
         _ => match (path.strip_prefix("/raft/stream/"), path.strip_prefix("/members/promote/")) {
@@ -195,10 +196,9 @@ async fn post_message(net: &Net, request: Request<ReadToEnd>) -> Answer {
     }
     let sender = sender(request.headers());
     let limit = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
-    let Ok(body) = Limited::new(request.into_body(), limit).collect().await else {
+    let Some(body) = Reader::new(request.into_body(), net.read_timeout()).whole(limit).await else {
         return text(StatusCode::BAD_REQUEST, "error reading raft message");
     };
-    let body = body.to_bytes();
     net.room().await;
     let forbidden = |why| {
         let mut error = json(format!("{{\"message\":\"{why}\"}}"));
@@ -266,10 +266,11 @@ async fn hash_kv(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>)
     if cluster.is_some_and(|id| *id != headers::hex(net.identity().cluster.0)) {
         return text(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let Ok(body) = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await else {
+    let Some(body) = Reader::new(request.into_body(), net.read_timeout()).whole(REQUEST_BYTES_MAX).await
+    else {
         return text(StatusCode::BAD_REQUEST, "error reading body");
     };
-    let Ok(HashKvRequest { revision }) = serde_json::from_slice(&body.to_bytes()) else {
+    let Ok(HashKvRequest { revision }) = serde_json::from_slice(&body) else {
         return text(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
     match front.call(PeerCall::HashKv { revision }).await {
@@ -319,16 +320,15 @@ async fn downgrade_enabled(front: &impl PeerFront, request: &Request<ReadToEnd>)
     }
 }
 
-async fn lease(front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
+async fn lease(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
     if request.method() != Method::POST {
         return answer::method_not_allowed("POST");
     }
     let (head, body) = request.into_parts();
     let bytes_max = if head.uri.path() == renewals::PATH { renewals::BYTES_MAX } else { REQUEST_BYTES_MAX };
-    let Ok(body) = Limited::new(body, bytes_max).collect().await else {
+    let Some(body) = Reader::new(body, net.read_timeout()).whole(bytes_max).await else {
         return text(StatusCode::BAD_REQUEST, "error reading body");
     };
-    let body = body.to_bytes();
     let call = match head.uri.path() {
         "/leases" => pb::LeaseKeepAliveRequest::decode(body).map(PeerCall::KeepAlive).ok(),
         renewals::PATH => renewals::read_leases(&body).map(PeerCall::Renew),

@@ -20,10 +20,10 @@ use std::{
 };
 use tokio::{net::TcpListener, runtime::Handle, time::timeout};
 
-const CLUSTER: ClusterId = ClusterId(0xc1);
+pub const CLUSTER: ClusterId = ClusterId(0xc1);
 
 #[derive(Clone)]
-struct Front(Vec<Member>);
+pub struct Front(pub Vec<Member>);
 
 impl PeerFront for Front {
     fn members(&self) -> Vec<Member> {
@@ -80,7 +80,7 @@ fn member(id: u64, address: SocketAddr) -> Member {
     }
 }
 
-async fn listen() -> TcpListener {
+pub async fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
 
