@@ -6,7 +6,6 @@ use detcd_jepsen_like::{
         jepsen,
         robustness::{self, LeftOut},
     },
-    history::{self, Response},
     subject::{self, Subject},
 };
 use detcd_simtests::{
@@ -97,10 +96,7 @@ fn derived_messages_and_roles_agree_with_the_counters() {
         }
         // In a clean run every successful write has a point.
         let placed = |call: &&&detcd_simtests::run::recording::Call| {
-            // An unchanged transaction may come after a lease that ended later at its revision: the response does not
-            // say whether keys were deleted.
-            let history::Outcome::Ok(response) = &call.operation.outcome else { return false };
-            call.result == CallResult::Ok && call.operation.request.can_write() && !is_unchanged_txn(response)
+            call.result == CallResult::Ok && call.operation.request.can_write()
         };
         let lost = asked.iter().filter(placed).find(|call| call.point.is_none());
         assert!(lost.is_none(), "{lost:?}");
@@ -175,15 +171,6 @@ fn a_page_contains_its_recording() {
     assert_eq!(diff::diverge(&diff::lines(one), &diff::lines(one)), None);
     let parted = diff::diverge(&diff::lines(one), &diff::lines(other)).unwrap();
     assert_ne!(parted.left.first(), parted.right.first());
-}
-
-fn is_unchanged_txn(response: &Response) -> bool {
-    let is_idle = |inner: &Response| match inner {
-        Response::Range(_) => true,
-        Response::Delete(delete) => delete.deleted == 0,
-        inner => is_unchanged_txn(inner),
-    };
-    matches!(response, Response::Txn(txn) if txn.responses.iter().all(is_idle))
 }
 
 /// Checks a report that has every write.

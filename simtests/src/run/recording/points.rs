@@ -20,13 +20,21 @@ pub fn points(history: &History, times: &[u64], impossible: Option<OpId>) -> Vec
     let ops = history.ops();
     let time = |clock: u64| times.get((clock as usize).wrapping_sub(1)).copied().unwrap_or(0);
     let witnessed = witnessed(ops);
+    let mut first_returns = BTreeMap::new();
+    for (response, ret) in ops.iter().filter_map(|op| op.response().zip(op.ret)) {
+        let first = first_returns.entry(response.revision()).or_insert(ret);
+        *first = ret.min(*first);
+    }
     let mut order: Vec<(i64, bool, u64, usize)> = ops
         .iter()
         .enumerate()
         .filter(|&(id, _)| Some(id) != impossible)
         .filter_map(|(id, op)| {
             let (revision, writes) = place(op, &witnessed)?;
-            Some((revision, !writes, op.call, id))
+            // A revocation has not made a revision that was returned before its call.
+            let is_idle = matches!(op.request, Request::LeaseRevoke { .. })
+                && first_returns.get(&revision).is_some_and(|first| *first < op.call);
+            Some((revision, !writes || is_idle, op.call, id))
         })
         .collect();
     order.sort_unstable();
