@@ -1,7 +1,7 @@
 //! A full copy: a snapshot file in parts that are packed one by one, and a manifest that is written last.
 //!
 //! Each part is one request, so a failure repeats little, and no more than one is in memory.
-use crate::{ChainName, Error, FORMAT, Link, Point, Store, gzip};
+use crate::{ChainName, Error, FORMAT, Link, Point, Scratch, Store, gzip, scratch};
 use bytes::Bytes;
 use detcd_core::{
     MemberId, SeededBugs, View,
@@ -11,16 +11,11 @@ use detcd_core::{
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::Write;
 
 /// Parts that are fetched at the same time.
 const PARTS_AHEAD: usize = 4;
 const DIGEST_BYTES: u64 = 32;
-
-/// Room for a full copy while it is loaded: a temporary file, or memory.
-pub trait Scratch: Read + Write + Seek + Send {}
-
-impl<T: Read + Write + Seek + Send> Scratch for T {}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -105,7 +100,7 @@ impl Manifest {
             let bytes = gzip::unpack(&packed).map_err(|why| Error::damaged(&name, why))?;
             let (pages, rest) = bytes.split_at(bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
             digest.update(pages);
-            out.write_all(pages).map_err(scratch_failed)?;
+            out.write_all(pages).map_err(scratch::failed)?;
             left -= pages.len() as u64;
             end.extend(rest.iter().take(DIGEST_BYTES as usize + 1));
         }
@@ -121,26 +116,23 @@ impl Manifest {
         chain: ChainName,
         mut scratch: &mut dyn Scratch,
     ) -> Result<Loaded, Error> {
-        scratch.rewind().map_err(scratch_failed)?;
-        self.download(store, chain, &mut scratch).await?;
-        let name = chain.manifest(self.point());
-        let (mut loader, mut buffer) = (Loader::new(self.bytes, SeededBugs::NONE), Vec::new());
-        while let Some((offset, len)) = loader.wants() {
-            buffer.resize(len, 0);
-            let read = scratch.seek(SeekFrom::Start(offset)).and_then(|_| scratch.read_exact(&mut buffer));
-            read.map_err(scratch_failed)?;
-            loader.give(&buffer).map_err(|why| Error::damaged(&name, why))?;
+        let downloaded = self.download(store, chain, &mut scratch).await;
+        // Also after a failure, so that the next file begins empty.
+        let image = scratch.seal().map_err(scratch::failed)?;
+        downloaded?;
+        let (name, memory) = (chain.manifest(self.point()), scratch.memory());
+        let loader = Loader::new(image.len() as u64, SeededBugs::NONE).with_image(image.clone().into(), true);
+        let mut loader = loader.within(memory.map(|budget| budget.for_loading()));
+        loader.give_all(&image).map_err(|why| Error::damaged(&name, why))?;
+        let (excess, loaded) = (loader.excess(), loader.finish().map_err(|why| Error::damaged(&name, why))?);
+        if let Some((heap, budget)) = excess.zip(memory) {
+            return Err(Error::Io(budget.refusal(heap, &loaded.view)));
         }
-        let loaded = loader.finish().map_err(|why| Error::damaged(&name, why))?;
         if (loaded.log_position.index, loaded.view.keyspace.revision()) != (self.index, self.revision) {
             return Err(Error::damaged(&name, "its parts hold another state than its name says"));
         }
         Ok(loaded)
     }
-}
-
-fn scratch_failed(error: io::Error) -> Error {
-    Error::Io(format!("cannot keep a full copy in a temporary file: {error}"))
 }
 
 /// The objects of a full copy, with their names. The manifest is the last.

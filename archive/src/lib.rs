@@ -21,6 +21,7 @@ mod memory;
 mod names;
 pub mod restore;
 pub mod retention;
+mod scratch;
 mod store;
 pub mod takeover;
 #[cfg(test)]
@@ -31,10 +32,11 @@ mod walk;
 pub use catalog::{Chain, Stretch, chains, chains_of_one_cluster};
 pub use entry_file::{EntryFile, Timed};
 pub use error::Error;
-pub use full_copy::{Manifest, Packing, Scratch};
+pub use full_copy::{Manifest, Packing};
 pub use link::Link;
 pub use memory::Memory;
 pub use names::{ChainId, ChainName, FileName, Point};
+pub use scratch::Scratch;
 pub use store::{Answer, Listing, Object, Store, StoreError};
 
 /// The version of the formats that this version writes. It reads this one and all before it.

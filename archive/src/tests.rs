@@ -15,7 +15,6 @@ use detcd_proto::{
     raftpb::Entry,
 };
 use futures_util::FutureExt as _;
-use std::io::Cursor;
 
 fn done<T>(future: impl Future<Output = T>) -> T {
     let mut future = Box::pin(future);
@@ -96,7 +95,7 @@ fn grant(id: i64, ttl: i64) -> InternalRaftRequest {
 }
 
 fn restored(store: &Memory, target: Target) -> Result<Restored, Error> {
-    done(restore(store, Request { target, ..Request::default() }, &mut Cursor::new(Vec::new())))
+    done(restore(store, Request { target, ..Request::default() }, &mut Vec::new()))
 }
 
 fn index(store: &Memory, target: Target) -> Result<u64, Error> {
@@ -106,7 +105,7 @@ fn index(store: &Memory, target: Target) -> Result<u64, Error> {
 fn problems(store: &Memory) -> Vec<String> {
     let mut chain = done(chains(store, None)).unwrap().remove(0);
     done(chain.list_files(store, 0, None)).unwrap();
-    done(verify(store, &chain, &mut Cursor::new(Vec::new()))).unwrap().problems
+    done(verify(store, &chain, &mut Vec::new())).unwrap().problems
 }
 
 /// The text and the last good entry of a broken archive.
@@ -217,7 +216,7 @@ fn a_full_copy_of_a_diverging_member_is_found_and_can_be_avoided() {
         problems(&store).concat().contains("differs in its keys from the replay of the full copy at entry 1")
     );
     let request = Request { copy: Some(1), ..Request::default() };
-    let state = done(restore(&store, request, &mut Cursor::new(Vec::new()))).unwrap();
+    let state = done(restore(&store, request, &mut Vec::new())).unwrap();
     assert!(state.view.keyspace.get(b"a", 0).is_some());
 }
 

@@ -15,12 +15,11 @@ pub struct Verified {
 
 /// The chain's files must be listed. Fails only if the store or the scratch file does.
 pub async fn verify(store: &dyn Store, chain: &Chain, scratch: &mut dyn Scratch) -> Result<Verified, Error> {
-    let mut verifying =
-        Verifying { store, chain, scratch, copies: &chain.copies, found: Verified::default() };
+    let mut verifying = Verifying { store, chain, copies: &chain.copies, found: Verified::default() };
     // A replay that cannot go on is followed by one from the next full copy.
     while let Some((&copy, rest)) = verifying.copies.split_first() {
         verifying.copies = rest;
-        let walk = Walk::begin(store, chain, copy, verifying.scratch, SeededBugs::NONE).await;
+        let walk = Walk::begin(store, chain, copy, scratch, SeededBugs::NONE).await;
         if let Some(mut walk) = verifying.note(walk)? {
             let followed = verifying.follow(&mut walk).await;
             verifying.found.problems.extend(walk.skipped.iter().map(Error::to_string));
@@ -35,7 +34,6 @@ pub async fn verify(store: &dyn Store, chain: &Chain, scratch: &mut dyn Scratch)
 struct Verifying<'a> {
     store: &'a dyn Store,
     chain: &'a Chain,
-    scratch: &'a mut dyn Scratch,
     /// The full copies that have not been read.
     copies: &'a [Point],
     found: Verified,
@@ -89,7 +87,7 @@ impl Verifying<'_> {
         if digest_of(ours.clone(), &position) == manifest.sha256 {
             return manifest.download(store, chain, &mut io::sink()).await;
         }
-        let mut theirs = manifest.load(store, chain, self.scratch).await?;
+        let mut theirs = manifest.load(store, chain, walk.scratch).await?;
         // Members with different election timeouts grant different shortest leases.
         if manifest.lease_ttl_min != walk.lease_ttl_min || walk.manifest.lease_ttl_min != walk.lease_ttl_min {
             let ttl_min = walk.lease_ttl_min.max(manifest.lease_ttl_min);

@@ -1,7 +1,7 @@
 //! Replays a chain from a full copy on, entry by entry.
 //!
 //! Files of two uploaders can overlap. Each file must link to the entries before it, so two histories are never mixed.
-use crate::{Chain, EntryFile, Error, FileName, Link, Manifest, Point, Store, Timed, full_copy::Scratch};
+use crate::{Chain, EntryFile, Error, FileName, Link, Manifest, Point, Scratch, Store, Timed, scratch};
 use bytes::Bytes;
 use detcd_core::{SeededBug, SeededBugs, checkpoint::Replay, store::Change};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest, raftpb::Entry};
@@ -15,6 +15,7 @@ pub struct Walk<'a> {
     chain: &'a Chain,
     pub manifest: Manifest,
     pub replay: Replay,
+    pub scratch: &'a mut dyn Scratch,
     /// The time of the last entry, or of the full copy.
     time: u64,
     /// The link before `trail`, which has the last entry with data and those behind it. Few entries need a digest.
@@ -39,7 +40,7 @@ impl<'a> Walk<'a> {
         store: &'a dyn Store,
         chain: &'a Chain,
         copy: Point,
-        scratch: &mut dyn Scratch,
+        scratch: &'a mut dyn Scratch,
         bugs: SeededBugs,
     ) -> Result<Walk<'a>, Error> {
         let manifest = Manifest::get(store, chain.name, copy).await?;
@@ -52,6 +53,7 @@ impl<'a> Walk<'a> {
         Ok(Walk {
             chain,
             replay,
+            scratch,
             time: copy.time,
             link: manifest.link(),
             trail: Vec::new(),
@@ -95,6 +97,7 @@ impl<'a> Walk<'a> {
         self.replay
             .apply(emptied.as_ref().unwrap_or(&timed.entry), changes)
             .map_err(|why| self.broken(why))?;
+        scratch::spill_if_due(&mut self.replay, self.scratch)?;
         self.time = self.time.max(timed.time);
         if Link::begins_at(&timed.entry) {
             self.trail.clear();

@@ -1,5 +1,5 @@
 //! The settings of a member, fixed at its start.
-use crate::{ClusterId, Limits, MemberId, MemoryBudget, SeededBugs, Span};
+use crate::{ClusterId, DiskBudget, Limits, MemberId, MemoryBudget, SeededBugs, Span};
 use alloc::{string::String, vec::Vec};
 
 /// A smaller keyspace saves too little memory for the risk of waiting for the disk.
@@ -109,6 +109,8 @@ pub struct Config {
     pub cold_from_bytes: Option<u64>,
     /// `None` without a memory limit.
     pub memory: Option<MemoryBudget>,
+    /// `None`: the member does not look at its disk, and keeps two checkpoints until a write fails.
+    pub disk: Option<DiskBudget>,
     /// As a learner, serve reads and watches, and notice a silent leader.
     pub learner_reads: bool,
     /// Applying an entry is reported as slow if it takes longer.
@@ -163,6 +165,7 @@ impl Config {
             upkeep_pause: Span::millis(1),
             cold_from_bytes: Some(COLD_FROM_BYTES),
             memory: None,
+            disk: None,
             learner_reads: false,
             slow_apply: Span::millis(100),
             limits: Limits::default(),

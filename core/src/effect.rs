@@ -44,7 +44,7 @@ pub enum Effect {
     Expelled,
     /// The others know that this member was removed, and need its vote no more: it may end at once.
     Released,
-    /// This member cannot go on and must end with this text. A restart alone does not help.
+    /// This member cannot go on and must end with this text.
     Halt { why: String },
     /// An event for the operator's log.
     Note(Note),

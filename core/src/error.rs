@@ -146,6 +146,10 @@ errors! {
     MissingLeaderKey: Unknown, "\"leader\" field must be provided";
     /// The request would take the member beyond its memory limit. etcd has no such error.
     NoMemory: ResourceExhausted, "not enough memory for this request within the limit of this member; read or delete fewer keys at a time";
+    MemoryBusy: ResourceExhausted, "too many requests in flight for the memory limit of this member (its cgroup's, or --memory-limit-bytes); retry later";
+    DiskBusy: ResourceExhausted, "the disk of this member is full until its next checkpoint; retry later";
+    /// Clients resume a watch after this code.
+    Unread: Unavailable, "the client does not read its responses, and the memory limit or the disk of this member needs their room";
 }
 
 impl ClientError {

@@ -17,6 +17,7 @@
 extern crate alloc;
 
 pub mod auth;
+pub mod budget;
 pub mod checkpoint;
 pub mod command;
 pub mod config;
@@ -33,7 +34,6 @@ pub mod key;
 pub mod lease;
 pub mod limits;
 pub mod line;
-pub mod memory;
 pub mod meter;
 pub mod note;
 mod old_names;
@@ -55,15 +55,15 @@ pub mod view;
 pub mod wal;
 pub mod watch;
 
+pub use budget::{DiskBudget, MemoryBudget};
 pub use config::{Config, Member, Retention};
 pub use effect::{Effect, Effects, Outcome, Reply};
 pub use error::{ClientError, Code};
 pub use id::{ClusterId, MemberId, Ticket};
-pub use input::{Input, MemberChange, Order, Pace, Shipment};
+pub use input::{Input, MemberChange, Order, Pace, Pressure, Shipment};
 pub use key::KeyRange;
 pub use limits::Limits;
 pub use line::Line;
-pub use memory::MemoryBudget;
 pub use note::Note;
 pub use pacer::Pacer;
 pub use replica::Replica;

@@ -142,11 +142,6 @@ pub enum Note {
         quota: i64,
         percent: i64,
     },
-    /// Keys and revisions fill their part of the memory limit.
-    IndexFull {
-        used: u64,
-        limit: u64,
-    },
     /// The leader proposes an automatic compaction.
     CompactionStarted {
         revision: i64,
@@ -270,11 +265,6 @@ impl Note {
                     .with("current-db-size-bytes", *used)
                     .with("quota-backend-bytes", *quota)
             }
-            Note::IndexFull { used, limit } => Line::new(
-                "keys and revisions fill their part of the memory limit; compact, delete keys, or raise the limit",
-            )
-            .with("index-bytes", *used)
-            .with("memory-limit-bytes", *limit),
             Note::CompactionStarted { revision, retention } => {
                 let texts = ["starting auto periodic compaction", "starting auto revision compaction"];
                 compaction(texts, *revision, *retention)

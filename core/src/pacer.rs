@@ -42,10 +42,16 @@ pub struct Pacer {
     batch_left: usize,
     /// Earned visits of a relocation that did not fit into a turn.
     relocation_owed: usize,
+    /// Visits of compactions since the pacer last asked for a new view.
+    unpublished_visits: usize,
     /// The size of all records that were written, in bytes.
     written_bytes: u64,
     log_burst: Burst,
     hot_burst: Burst,
+    /// The disk has no room for a spill file that is not necessary.
+    pub lacks_spill_room: bool,
+    /// The state nearly fills its part of the memory, and its deletion would need that of the hot values.
+    pub spills_early: bool,
 }
 
 impl Pacer {
@@ -65,7 +71,13 @@ impl Pacer {
             }
         }
         // Writes publish anyway, and each view makes the next write copy its paths and wakes the watch hubs.
-        pace.publishes_relocation = pace.relocation_visits > 0 && now >= self.busy_until;
+        // Under a memory limit, the last view must not keep what a compaction removes.
+        self.unpublished_visits += if config.memory.is_some() { pace.compaction_visits } else { 0 };
+        let frees = pace.relocation_visits > 0 || self.unpublished_visits > config.limits.apply_slice_records;
+        if frees {
+            self.unpublished_visits = 0;
+        }
+        pace.publishes_relocation = frees && now >= self.busy_until;
         (pace != Pace::default()).then_some(pace)
     }
 
@@ -90,6 +102,10 @@ impl Pacer {
             checkpoint: self.is_checkpoint_due(now, config, backlog.checkpoint),
             spill: self.is_spill_due(now, config, &backlog),
         };
+        // Views hold the trees from before a large entry. Values that moved now would be in memory twice.
+        if config.memory.is_some() && replica.is_mid_entry() {
+            (self.next.checkpoint, self.next.spill) = (false, false);
+        }
         if self.next != Pace::default() {
             return Some(now);
         }
@@ -126,19 +142,21 @@ impl Pacer {
         config: &Config,
         backlog: Option<CheckpointBacklog>,
     ) -> bool {
+        let is_overdue = backlog.is_some_and(|backlog| {
+            backlog.spills >= SPILLS
+                || config.memory.is_some_and(|budget| backlog.entries > budget.checkpoint_entries)
+        });
+        let count = if is_overdue { 0 } else { config.snapshot_count };
         // With checkpoints in a row, values that still move to the last checkpoint would stay in old files.
-        let backlog =
-            backlog.filter(|backlog| backlog.entries > config.snapshot_count && !backlog.is_relocating);
-        let Some(CheckpointBacklog { bytes, entries, log_bytes, spills, .. }) = backlog else {
+        let backlog = backlog.filter(|backlog| backlog.entries > count && !backlog.is_relocating);
+        let Some(CheckpointBacklog { bytes, log_bytes, .. }) = backlog else {
             self.log_burst.forget();
             return false;
         };
         let log_max =
             bytes.min(config.segment_bytes.saturating_mul(BURST_SEGMENTS)).max(bytes / BURST_LOG_SHARE);
-        let is_urgent = bytes < config.limits.checkpoint_small_bytes as u64
-            || log_bytes >= log_max
-            || spills >= SPILLS
-            || config.memory.is_some_and(|budget| entries > budget.checkpoint_entries);
+        let is_urgent =
+            bytes < config.limits.checkpoint_small_bytes as u64 || log_bytes >= log_max || is_overdue;
         if is_urgent || log_bytes < bytes / LOG_SHARE {
             self.log_burst.forget();
             return is_urgent;
@@ -153,9 +171,10 @@ impl Pacer {
             return false;
         };
         let is_worth = config.has_small_values_cold(backlog.keyspace.bytes_total().min(SPILL_SHARE * hot));
-        if backlog.is_over_hot_budget || !is_worth {
+        let is_early = self.spills_early && config.memory.is_some_and(|budget| hot > budget.hot / 4);
+        if backlog.is_over_hot_budget || is_early || !is_worth || self.lacks_spill_room {
             self.hot_burst.forget();
-            return backlog.is_over_hot_budget;
+            return backlog.is_over_hot_budget || is_early;
         }
         self.hot_burst.is_over(now, config, self.written_bytes, hot)
     }

@@ -333,6 +333,14 @@ bugs! {
         "after a dropped message, a peer counts as disconnected although its streams are open";
     StrangersStayUnknown = "strangers_stay_unknown", "own", "":
         "a member does not respond to a leader that its log does not name yet";
+    WalTakesCheckpointRoom = "wal_takes_checkpoint_room", "own", "":
+        "writes go on into the disk space that the next checkpoint needs";
+    DeletionNotAdmitted = "deletion_not_admitted", "own", "":
+        "keys are admitted by the memory that they take, without the memory that deleting them takes";
+    UnreadWithoutBound = "unread_without_bound", "own", "":
+        "the events of watch streams that are not read have no common limit";
+    LogWaitsForSlowFollower = "log_waits_for_slow_follower", "own", "":
+        "a leader keeps any number of entries in memory for a follower that responds";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -24,6 +24,12 @@ pub struct View {
     pub downgrade: Option<Arc<String>>,
 }
 
+impl View {
+    pub fn heap(&self) -> store::Heap {
+        self.keyspace.heap().with_leases(self.leases.len())
+    }
+}
+
 /// This member's place in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RaftStatus {

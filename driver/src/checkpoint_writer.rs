@@ -4,11 +4,12 @@
 //! matter: a file is synced before it gets its name, and the core is told after the folder is synced.
 use crate::{
     Disk, File, Level, Runtime,
+    budget::Budgets,
     checkpoint_files::{self as files, FileKind},
+    image,
     latch::Latch,
     log_writer::{self, path},
     mailbox::Mailbox,
-    memory,
     meters::Meters,
 };
 use bytes::Bytes;
@@ -19,7 +20,10 @@ use detcd_core::{
     wal::{SegmentName, obsolete_segments},
 };
 use detcd_proto::raftpb;
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 /// The longest pause after a sync. Slow disks would hold up a checkpoint for too long with more.
 const PAUSE_MAX: Span = Span::millis(5);
@@ -36,6 +40,7 @@ pub struct CheckpointWriter<R: Runtime> {
     pub stopping: Latch,
     pub meters: Arc<Meters>,
     pub config: Arc<Config>,
+    pub budgets: Arc<Budgets>,
 }
 
 pub async fn run<R: Runtime>(writer: CheckpointWriter<R>) {
@@ -70,6 +75,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             stopping: self.stopping.clone(),
             meters: self.meters.clone(),
             config: self.config.clone(),
+            budgets: self.budgets.clone(),
         }
     }
 
@@ -79,7 +85,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             Ok(Some(_)) if self.config.bugs.has(SeededBug::SnapWalOrder) => {}
             Ok(Some(WrittenImage { sums, packer, .. })) => {
                 let mapped = match self.rt.disk().open(&files::image(index)).await {
-                    Ok(mut file) => memory::map(&mut file, &self.config).await,
+                    Ok(mut file) => image::map(&mut file, &self.config).await,
                     Err(_) => None,
                 };
                 let cold = mapped.map(|mapped| packer.finish(mapped));
@@ -131,9 +137,11 @@ impl<R: Runtime> CheckpointWriter<R> {
         let begun = self.rt.now();
         // The `.snap` file contains the members, and needs the view before it is laid out as an image.
         let message = snap::message(&view, log_position);
+        let keyspace = view.keyspace.clone();
         let mut image = Image::new(view, log_position);
-        let mut packer =
-            Packer::new(self.config.has_small_values_cold(image.len())).with_bugs(self.config.bugs);
+        let mut packer = Packer::new(self.config.has_small_values_cold(image.len()))
+            .with_bugs(self.config.bugs)
+            .sharing_keys_with(keyspace);
         let mut file = self.create_temporary(&files::image(log_position.index)).await?;
         let (mut sums, mut unsynced) = (Summing::default(), 0);
         let usual = self.config.limits.checkpoint_pieces_synced;
@@ -154,6 +162,10 @@ impl<R: Runtime> CheckpointWriter<R> {
             if unsynced >= together {
                 unsynced = 0;
                 let synced = self.sync(&mut file).await?;
+                if self.budgets.is_checkpoint_urgent.load(Relaxed) {
+                    together = 16 * usual;
+                    continue;
+                }
                 // On a hard disk a sync takes long, however little is written. Larger steps keep a checkpoint fast there.
                 together = if synced > PAUSE_MAX { (2 * together).min(8 * usual) } else { usual };
                 // Leaves half of the disk's time to the log, and less if syncs take long.

@@ -1,11 +1,12 @@
 //! Reads a checkpoint's image. With checksums, each block is verified before any of it is used.
 //!
 //! A mapped image is verified as a whole first. Any other is read once, block by block.
-use crate::{Disk, File, Runtime, mailbox::Mailbox, memory};
+use crate::{Disk, File, Runtime, mailbox::Mailbox};
 use bytes::{Bytes, BytesMut};
 use detcd_core::{
     Config,
     checkpoint::{Damage, Loaded, Loader, Sums},
+    store::{Heap, MappedFile},
 };
 use std::{fmt, io};
 
@@ -13,13 +14,15 @@ pub enum Unusable {
     /// The disk failed; a later attempt may succeed.
     Unreadable(io::Error),
     Damaged(String),
+    /// For the memory limit.
+    TooLarge(String),
 }
 
 impl fmt::Display for Unusable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unusable::Unreadable(error) => error.fmt(f),
-            Unusable::Damaged(why) => f.write_str(why),
+            Unusable::Damaged(why) | Unusable::TooLarge(why) => f.write_str(why),
         }
     }
 }
@@ -92,26 +95,29 @@ impl<F: File> Image<F> {
         Ok(read.freeze())
     }
 
-    /// Loads the state, and verifies every block.
-    pub async fn load(mut self, bytes: u64, config: &Config) -> Result<Loaded, Unusable> {
-        let mut loader = Loader::new(bytes, config.bugs).with_reads(config.limits.checkpoint_read_bytes);
+    /// Loads the state, and verifies every block. A state that needs more than `memory` comes without its keys, and with
+    /// its size.
+    pub async fn load(
+        mut self,
+        bytes: u64,
+        config: &Config,
+        memory: Option<u64>,
+    ) -> Result<(Option<Heap>, Loaded), Unusable> {
+        let mut loader =
+            Loader::new(bytes, config.bugs).within(memory).with_reads(config.limits.checkpoint_read_bytes);
         if let Some(pages) = self.pages.take()
-            && let Some(values) = memory::map(&mut self.file, config).await
+            && let Some(values) = map(&mut self.file, config).await
         {
             let mut loader = loader.with_image(values, config.has_small_values_cold(bytes));
-            while let Some((offset, length)) = loader.wants() {
-                let rest = usize::try_from(offset).ok().and_then(|offset| pages.get(offset..));
-                let rest = rest.unwrap_or_default();
-                loader.give(rest.get(..length).unwrap_or(rest))?;
-            }
+            loader.give_all(&pages)?;
             drop(pages);
-            return Ok(loader.finish()?);
+            return Ok((loader.excess(), loader.finish()?));
         }
         while let Some((offset, length)) = loader.wants() {
             let bytes = self.read_at(offset, length).await?;
             loader.give(&bytes)?;
         }
-        let loaded = loader.finish()?;
+        let loaded = (loader.excess(), loader.finish()?);
         self.finish().await?;
         Ok(loaded)
     }
@@ -180,4 +186,16 @@ async fn verify_blocks(
 
 fn wrong_checksum(offset: u64) -> Unusable {
     Unusable::Damaged(format!("wrong checksum of the block at byte {offset}"))
+}
+
+/// Maps a file for the values of cold records; `None` if that is impossible.
+pub async fn map(file: &mut impl File, config: &Config) -> Option<MappedFile> {
+    let mut mapped = MappedFile::from(file.map().await.ok()?);
+    // If the file does not fit into memory, reading around each value would push out many others.
+    if config.memory.is_some()
+        && let Ok(at_random) = file.map_for_random_reads().await
+    {
+        mapped.at_random = at_random;
+    }
+    Some(mapped)
 }

@@ -12,6 +12,7 @@
 
 mod archiver;
 mod backend_file;
+mod budget;
 mod checkpoint_files;
 mod checkpoint_writer;
 #[cfg(feature = "conformance")]
@@ -28,7 +29,6 @@ mod latest_state;
 mod leadership;
 mod log_writer;
 mod mailbox;
-mod memory;
 pub mod meters;
 mod milestones;
 mod node;
@@ -54,11 +54,13 @@ mod turn;
 mod versions;
 mod watch_encoder;
 mod watch_hubs;
+mod watch_parts;
 mod watch_updates;
 #[cfg(test)]
 mod woken;
 
 pub use archiver::{ArchiveMeters, ArchiveSettings, ArchiveStatus, Archiving};
+pub use budget::{Account, Reserved, Unread};
 pub use credentials::{Authentication, Caller, Signer, Tokens};
 pub use front::{
     election::Observation,
@@ -75,9 +77,10 @@ pub use polled::PolledNode;
 pub use recovery::owner;
 pub use runtime::{
     Arrival, CallFailed, Disk, Fault, File, Inbound, Level, Net, PeerAnswer, PeerCall, Runtime, Step,
-    StreamFailed, Versions,
+    StreamFailed, Usage, Versions,
 };
 pub use shutdown::{Connections, shut_down};
+pub use watch_parts::Part as WatchPart;
 
 #[doc(hidden)]
 pub use old_names::*;

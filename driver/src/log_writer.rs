@@ -94,6 +94,7 @@ pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<OpenSegment<
                     }
                 }
             }
+            writer.meters.wal_durable_bytes.add(write.bytes.len() as u64);
             writer.meters.wal_begun_ns.set(0);
             if reminded.is_some() {
                 writer.meters.wal_full.set(0);

@@ -210,6 +210,15 @@ pub struct Meters {
     pub spilled_bytes: Count,
     /// Requests that did not fit into the memory limit.
     pub memory_refusals: Count,
+    pub streams_cancelled: Count,
+    /// In bytes: the most that the state can need; what the state, the log and held messages take by the member's count.
+    pub memory_needed: Count,
+    pub memory_counted: Count,
+    /// In bytes: the member's files, those plus the free space, and the capacity that the state needs.
+    pub disk_used: Count,
+    pub disk_capacity: Count,
+    pub disk_needed: Count,
+    pub wal_durable_bytes: Count,
     /// Changes to a new leader.
     pub leader_changes: Count,
     /// When this member heard of the leader, in nanoseconds since 1970. A gauge.
@@ -280,6 +289,13 @@ impl Default for Meters {
             recording: Count::default(),
             recordings_failed: Count::default(),
             spilled_bytes: Count::default(),
+            streams_cancelled: Count::default(),
+            memory_needed: Count::default(),
+            memory_counted: Count::default(),
+            disk_used: Count::default(),
+            disk_capacity: Count::default(),
+            disk_needed: Count::default(),
+            wal_durable_bytes: Count::default(),
             memory_refusals: Count::default(),
             leader_changes: Count::default(),
             leader_since: Count::default(),

@@ -3,6 +3,7 @@ use crate::{
     Fault, Level, Runtime, Step,
     archiver::{self, Archiver, Feeder},
     backend_file,
+    budget::{Budgets, governor::Governor, monitor},
     checkpoint_writer::{self, CheckpointWriter},
     corruption,
     credentials::{Authentication, Caller, Credentials},
@@ -13,7 +14,6 @@ use crate::{
     latest_state::LatestState,
     log_writer::{self, LogWriter},
     mailbox::Mailbox,
-    memory,
     meters::Meters,
     peers,
     pending_requests::{PendingRequests, Turn},
@@ -35,7 +35,7 @@ use detcd_core::{
     watch::HubConfig,
 };
 use detcd_proto::etcdserverpb as pb;
-use std::sync::{Arc, atomic::AtomicU64};
+use std::sync::Arc;
 
 /// A removed member keeps running for this long, or for two election timeouts, unless the others know of the removal
 /// before: they may need its vote once more.
@@ -63,8 +63,7 @@ pub(crate) struct Inner<R: Runtime> {
     pub trusted: Latch,
     pub inbound_streams: transfer::InboundStreams,
     size_probe: SizeProbe,
-    /// The memory that large requests are about to use, in bytes.
-    pub reserved: AtomicU64,
+    pub budgets: Arc<Budgets>,
     pub archiver: Option<Arc<Archiver>>,
     pub pool: Pool,
     pub renewals: Renewals,
@@ -143,6 +142,7 @@ async fn assemble<R: Runtime>(
     let limits = config.limits;
     limits.check().map_err(Fault)?;
     let (config, meters, stopping) = (Arc::new(config), Arc::new(Meters::default()), Latch::default());
+    let budgets = Arc::new(Budgets::new(&config));
     let found = recovery::recover(rt, &config).await?;
     let (recovered, open) = match found {
         Some((recovered, open)) => {
@@ -205,7 +205,8 @@ async fn assemble<R: Runtime>(
         meters.cluster_versions.note(version.to_string());
     }
     let rng = &mut Rng::from_seed(rt.entropy());
-    let (watch_hubs, hubs) = WatchHubs::new(rt, &first, hub_config, replies_max, &meters, rng);
+    let (watch_hubs, hubs) =
+        WatchHubs::new(rt, &first, hub_config, replies_max, &meters, &budgets.unread, rng);
     let inbox = Mailbox::bounded(limits.inbox);
     let latest_state = LatestState::new(first);
     let incarnations =
@@ -229,7 +230,7 @@ async fn assemble<R: Runtime>(
         trusted: Latch::default(),
         inbound_streams: transfer::InboundStreams::default(),
         size_probe: SizeProbe::default(),
-        reserved: AtomicU64::default(),
+        budgets: budgets.clone(),
         archiver,
         pool: Pool::new(&limits),
         renewals: Renewals::default(),
@@ -270,13 +271,18 @@ async fn assemble<R: Runtime>(
         stopping: node.0.stopping.clone(),
         meters: meters.clone(),
         config: node.0.config.clone(),
+        budgets: budgets.clone(),
     };
     start_snapshot_transfer(&node, &executor, &checkpoints);
     rt.spawn_background("checkpoint-writer", checkpoint_writer::run(checkpoints));
     rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
-    if let Some(budget) = node.config().memory {
-        rt.spawn_pinned("memory-watch", memory::watch(node.clone(), budget, inbox.clone()));
+    if node.config().memory.is_some() {
+        rt.spawn_pinned("memory-watch", monitor::watch_memory(node.clone(), inbox.clone()));
     }
+    if node.config().disk.is_some() {
+        rt.spawn_pinned("disk-watch", monitor::watch_disk(node.clone()));
+    }
+    let governor = Governor::new(rt, &node.0.config, &budgets, &meters);
     let stopping = node.0.stopping.clone();
     let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
     let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
@@ -292,7 +298,7 @@ async fn assemble<R: Runtime>(
     let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
     node.0.meters.recording.set(u64::from(recorder.is_some()));
     let size_probe = node.0.size_probe.clone();
-    let turns = Turns::new(replica, effects, inbox, limits.inputs_per_turn, executor, recorder, size_probe);
+    let turns = Turns::new(replica, effects, inbox, governor, executor, recorder, size_probe);
     Ok((node, turns, hubs))
 }
 
@@ -311,6 +317,7 @@ fn start_snapshot_transfer<R: Runtime>(
         stopping: stopping.clone(),
         meters: meters.clone(),
         limits: config.limits,
+        budgets: node.0.budgets.clone(),
     };
     let receiver = transfer::Receiver {
         rt: rt.clone(),
@@ -328,6 +335,7 @@ fn start_snapshot_transfer<R: Runtime>(
         work: executor.decisions.clone(),
         inbox: inbox.clone(),
         received_snapshots,
+        latest_state: node.0.latest_state.clone(),
         writer: writer.with_work(Mailbox::bounded(1)),
     };
     rt.spawn("snapshot-sender", sender.run());

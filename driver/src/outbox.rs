@@ -2,7 +2,10 @@
 //!
 //! A full outbox rejects event replies; the hub then serves the stream from a view once the outbox has room. Replies
 //! to requests are never rejected; instead, the client cannot send more requests while too many of them are unread.
-use crate::meters::Meters;
+use crate::{
+    budget::{Account, Charge},
+    meters::Meters,
+};
 use detcd_core::{
     ClientError, Limits,
     watch::{SharedReply, StreamEnd},
@@ -24,6 +27,8 @@ const KEPT_MAX: usize = 16;
 pub struct Outbox(Arc<Mutex<Inner>>);
 
 struct Inner {
+    /// `None` without a memory limit.
+    account: Option<Arc<Account>>,
     meters: Arc<Meters>,
     queue: VecDeque<Reply>,
     /// Maximum number of unread event replies.
@@ -45,8 +50,8 @@ struct Inner {
 }
 
 pub enum Reply {
-    /// Events for watchers; a reply without any is a progress notification.
-    Events(SharedReply),
+    /// Events for watchers; a reply without any is a progress notification. Streams share the charge for the same events.
+    Events(SharedReply, Option<Arc<Charge>>),
     /// The reply to a request.
     Control(WatchResponse),
 }
@@ -55,14 +60,14 @@ impl Reply {
     /// The number of events, each counted once for each watcher.
     fn events(&self) -> u64 {
         match self {
-            Reply::Events(reply) => (reply.events.len() * reply.watch_ids.len()) as u64,
+            Reply::Events(reply, _) => (reply.events.len() * reply.watch_ids.len()) as u64,
             Reply::Control(_) => 0,
         }
     }
 
     fn bytes(&self) -> usize {
         match self {
-            Reply::Events(reply) => reply.events.size() + reply.watch_ids.len() * ID_BYTES,
+            Reply::Events(reply, _) => reply.events.size() + reply.watch_ids.len() * ID_BYTES,
             Reply::Control(_) => 0,
         }
     }
@@ -78,9 +83,15 @@ pub enum Next {
 }
 
 impl Outbox {
-    pub fn new(events_max: usize, limits: &Limits, meters: Arc<Meters>) -> Outbox {
-        Outbox(Arc::new(Mutex::new(Inner {
+    pub fn new(
+        events_max: usize,
+        limits: &Limits,
+        meters: Arc<Meters>,
+        account: Option<Arc<Account>>,
+    ) -> Outbox {
+        let outbox = Outbox(Arc::new(Mutex::new(Inner {
             meters,
+            account: account.clone(),
             queue: VecDeque::new(),
             events_max,
             control_max: limits.watch_unread_answers,
@@ -91,7 +102,31 @@ impl Outbox {
             end: None,
             reader: None,
             writers: Vec::new(),
-        })))
+        })));
+        if let Some(account) = account {
+            let weak = Arc::downgrade(&outbox.0);
+            account.on_cancel(move || weak.upgrade().into_iter().for_each(|inner| Outbox(inner).cancel()));
+        }
+        outbox
+    }
+
+    /// Drops the unread replies and ends the stream. Its client resumes after the last revision that it has read.
+    fn cancel(&self) {
+        let mut inner = self.lock();
+        let dropped = std::mem::take(&mut inner.queue);
+        inner.meters.events_pending.sub(dropped.iter().map(Reply::events).sum());
+        // No later reply may follow the gap.
+        (inner.bytes, inner.control, inner.end) = (0, 0, Some(StreamEnd(ClientError::Unread)));
+        drop(inner);
+        self.end(StreamEnd(ClientError::Unread));
+    }
+
+    /// True if the stream has something to read, or has ended. The hub then hears when the client has read.
+    pub fn refuse_unless_idle(&self) -> bool {
+        let mut inner = self.lock();
+        let is_busy = !inner.queue.is_empty() || inner.end.is_some();
+        inner.refused |= is_busy;
+        is_busy
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -104,18 +139,25 @@ impl Outbox {
     }
 
     /// Queues events, and returns the reader for the caller to wake. Returns the events if the outbox is full.
-    pub fn events(&self, reply: SharedReply) -> Result<Option<Waker>, SharedReply> {
+    pub fn events(
+        &self,
+        reply: SharedReply,
+        charge: Option<Arc<Charge>>,
+    ) -> Result<Option<Waker>, SharedReply> {
         let mut inner = self.lock();
-        if inner.is_full() {
+        if inner.is_full() || inner.end.is_some() {
             return Err(reply);
         }
-        inner.push(Reply::Events(reply));
+        inner.push(Reply::Events(reply, charge));
         Ok(inner.reader.take())
     }
 
     /// Queues the reply to a request.
     pub fn control(&self, response: WatchResponse) {
         let mut inner = self.lock();
+        if inner.end.is_some() {
+            return;
+        }
         inner.control += 1;
         inner.push(Reply::Control(response));
         wake(inner);
@@ -147,6 +189,11 @@ impl Outbox {
 
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Next> {
         let mut inner = self.lock();
+        if let Some(account) = &inner.account {
+            // The reply that leaves now counts until the next call.
+            account.set_queued(inner.bytes as u64);
+            account.note_progress();
+        }
         let Some(reply) = inner.queue.pop_front() else {
             if let Some(StreamEnd(why)) = inner.end.clone() {
                 return Poll::Ready(Next::End(why));
@@ -187,6 +234,9 @@ impl Inner {
     fn push(&mut self, reply: Reply) {
         self.meters.events_pending.add(reply.events());
         self.bytes += reply.bytes();
+        if let Some(account) = &self.account {
+            account.set_queued(self.bytes as u64);
+        }
         self.queue.push_back(reply);
     }
 }
@@ -214,7 +264,7 @@ mod tests {
     #[test]
     fn all_requests_that_wait_for_room_are_woken() {
         let limits = Limits { watch_unread_answers: 1, ..Limits::default() };
-        let outbox = Outbox::new(1, &limits, Arc::default());
+        let outbox = Outbox::new(1, &limits, Arc::default(), None);
         outbox.control(WatchResponse::default());
         let woken = [Arc::<Woken>::default(), Arc::default()];
         let (mut one, mut two) = (pin!(outbox.wait_for_room()), pin!(outbox.wait_for_room()));

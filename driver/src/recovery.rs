@@ -50,27 +50,18 @@ pub async fn recover<R: Runtime>(
     let kept = contiguous_segments(&segments);
     let Some(last) = kept.last().copied() else { return Ok(None) };
 
-    let mut reader = Reader::new(config.bugs);
-    let (mut open, mut end) = (None, Bytes::new());
-    for segment in kept.iter().copied() {
-        let name = path(segment);
-        let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
-        let length = file.len().await.map_err(fault("reading", &name))?;
-        // The log can be larger than a memory limit. Only its last segment will change.
-        let mapped = if segment != last { file.map().await.ok() } else { None };
-        let bytes = match mapped {
-            Some(bytes) => bytes,
-            None => file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?,
-        };
-        if let Err(why) = reader.shared_segment(segment, &bytes, segment == last) {
-            return Err(damage::of_log(&why, reader, &bytes, last));
+    // The WAL can have millions of entries that only a damaged checkpoint makes necessary.
+    let names = disk.list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
+    let mut presumed = names.iter().filter_map(|name| snap::parse_image_name(name)).max();
+    let (log, checkpoint, mut open, end) = loop {
+        let from = presumed.map_or(0, |index| index.saturating_sub(config.snapshot_catchup_entries));
+        let (mut log, open, end) = read_log(disk, kept, Reader::new(config.bugs).keeping_from(from)).await?;
+        if let Found::Start(checkpoint) =
+            load_checkpoint(rt, &mut log, presumed.take().filter(|_| from > 0), config).await?
+        {
+            break (log, checkpoint.map(|checkpoint| *checkpoint), open, end);
         }
-        open = Some(OpenSegment { segment, file, length });
-        end = bytes;
-    }
-    let mut log = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
-    let mut open = open.expect("there is a last segment");
-    let checkpoint = load_checkpoint(rt, &mut log, config).await?;
+    };
 
     let (tail, name) = (log.tail, path(last));
     if tail.extra_bytes > 0 && !config.bugs.has(SeededBug::WalTailNotZeroed) {
@@ -102,6 +93,40 @@ pub async fn recover<R: Runtime>(
     Ok(Some((Recovered { checkpoint, log }, open)))
 }
 
+/// Returns the log, and its last segment with that segment's bytes. The entries' data stay in the mapped files.
+async fn read_log<D: Disk>(
+    disk: &D,
+    segments: &[SegmentName],
+    mut reader: Reader,
+) -> Result<(Replayed, OpenSegment<D::File>, Bytes), Fault> {
+    let last = *segments.last().expect("there is a segment");
+    for segment in segments.iter().copied() {
+        let name = path(segment);
+        let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
+        let length = file.len().await.map_err(fault("reading", &name))?;
+        // The last segment changes only after its last whole record.
+        let bytes = match file.map().await {
+            Ok(bytes) => bytes,
+            Err(_) => file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?,
+        };
+        if let Err(why) = reader.shared_segment(segment, &bytes, segment == last) {
+            return Err(damage::of_log(&why, reader, &bytes, last));
+        }
+        if segment == last {
+            let log = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
+            return Ok((log, OpenSegment { segment, file, length }, bytes));
+        }
+    }
+    unreachable!("the last segment ends the loop")
+}
+
+enum Found {
+    /// `None`: the log leads to the state, or was emptied because only the leader has the state.
+    Start(Option<Box<Restored>>),
+    /// The presumed checkpoint will not do, and the decision needs the entries before it.
+    NeedsWholeLog,
+}
+
 /// Keeps a copy of the last segment, as etcd does, before its torn end is cut off. The copy goes with the segment.
 /// `has_copy`: there is one of an earlier repair, which this one replaces.
 async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: bool) {
@@ -128,13 +153,13 @@ async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: 
     }
 }
 
-/// Reads the checkpoint that the member starts from. None: the log leads to the state, or is emptied here because only
-/// the leader has the state.
+/// Reads the checkpoint that the member starts from. `presumed`: the log lacks entries before this checkpoint.
 async fn load_checkpoint<R: Runtime>(
     rt: &R,
     log: &mut Replayed,
+    presumed: Option<u64>,
     config: &Config,
-) -> Result<Option<Restored>, Fault> {
+) -> Result<Found, Fault> {
     let names = rt.disk().list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
     let mut parts: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     let mut folder = Folder::default();
@@ -157,6 +182,12 @@ async fn load_checkpoint<R: Runtime>(
     let (mut restored, mut broken, mut reasons) = (None, BTreeSet::new(), Vec::new());
     let is_lost = loop {
         let (choice, rejected) = choose(&folder, log, config.force_new_cluster);
+        if let Some(index) = presumed {
+            let is_chosen = matches!(choice, Choice::Read(Candidate { start, .. }) | Choice::Checkpoint(start) if start.index == index);
+            if !is_chosen || backend.is_some_and(|backend| !backend.is_stop_copy) {
+                return Ok(Found::NeedsWholeLog);
+            }
+        }
         for (candidate, why) in rejected.into_iter().skip(reasons.len()) {
             let path = image_path(candidate);
             rt.log(
@@ -170,10 +201,12 @@ async fn load_checkpoint<R: Runtime>(
                 let index = candidate.start.index;
                 let read = load(rt, log, candidate, &parts, config).await;
                 let path = image_path(candidate);
-                let read = read.map(|found| restored = Some(found)).map_err(|why| match why {
-                    Unusable::Unreadable(error) => ReadError::Disk(format!("{path}: {error}")),
-                    Unusable::Damaged(why) => ReadError::Damaged(format!("{path}: {why}")),
-                });
+                let read = match read.map(|found| restored = Some(found)) {
+                    Ok(()) => Ok(()),
+                    Err(Unusable::Unreadable(error)) => Err(ReadError::Disk(format!("{path}: {error}"))),
+                    Err(Unusable::Damaged(why)) => Err(ReadError::Damaged(format!("{path}: {why}"))),
+                    Err(Unusable::TooLarge(why)) => return Err(Fault(format!("{path}: {why}"))),
+                };
                 if matches!(read, Err(ReadError::Damaged(_))) && !candidate.is_backend {
                     broken.insert(index);
                 }
@@ -291,7 +324,7 @@ async fn load_checkpoint<R: Runtime>(
         }
         Err(error) => return Err(fault("emptying", &files::backend())(error)),
     }
-    Ok(restored)
+    Ok(Found::Start(restored.map(Box::new)))
 }
 
 /// A `db` that is not empty.
@@ -358,7 +391,11 @@ async fn load<R: Runtime>(
         };
         (image, bytes)
     };
-    let Loaded { view, mut log_position, .. } = image.load(bytes, config).await?;
+    let (excess, Loaded { view, mut log_position, .. }) =
+        image.load(bytes, config, config.memory.map(|budget| budget.for_loading())).await?;
+    if let (Some(heap), Some(budget)) = (excess, config.memory) {
+        return Err(Unusable::TooLarge(budget.refusal(heap, &view)));
+    }
     // This also refuses a `db` that etcd has written to since: its state is ahead of the mark, and has to be imported.
     if (log_position.index, log_position.term) != (start.index, start.term) {
         return Err(damaged(&format!(
@@ -387,7 +424,7 @@ async fn open_backend<R: Runtime>(rt: &R) -> io::Result<(Image<<R::Disk as Disk>
 /// The index of the state in `db`; None if it cannot be read.
 async fn backend_index<R: Runtime>(rt: &R, config: &Config) -> Option<u64> {
     let (image, bytes) = open_backend(rt).await.ok()?;
-    Some(image.load(bytes, config).await.ok()?.log_position.index)
+    Some(image.load(bytes, config, Some(0)).await.ok()?.1.log_position.index)
 }
 
 /// Whether the folder has a `db` that is not empty. Members keep an empty one, so that etcd can start on their

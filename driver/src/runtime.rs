@@ -175,6 +175,24 @@ pub trait Disk: Send + Sync + 'static {
     fn remove(&self, name: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// After Ok, the names in this folder are durable. A missing folder is `NotFound`.
     fn sync_dir(&self, folder: &str) -> impl Future<Output = io::Result<()>> + Send;
+    /// The space in and around a directory. A missing directory is empty.
+    fn usage(&self, _folder: &str) -> io::Result<Usage> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Sizes are in bytes.
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// The file system, its size, and what this process may still write to it.
+    pub device: u64,
+    pub total: u64,
+    pub free: u64,
+    /// A tmpfs, whose files count for the memory limit.
+    pub is_in_memory: bool,
+    pub files: Vec<(String, u64)>,
+    /// Files that were removed from the directory and are still open or mapped.
+    pub unlinked: u64,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
@@ -188,7 +206,7 @@ pub trait File: Send + 'static {
     /// After Ok, all appends and truncations before the call are durable. A WAL segment that is no longer at its path is
     /// `NotFound`.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
-    /// The whole file, which must not change any more. The system can drop its pages from memory and read them again.
+    /// The whole file. The bytes that are read through it must not change any more. The system can drop its pages from memory and read them again.
     /// The bytes outlive the handle and the file's name. If a page cannot be read later, the process ends as by
     /// [`Runtime::halt`], before anything is made from it.
     ///

@@ -3,7 +3,7 @@
 //! The file is only rows, one after the other. It loses its name once it is mapped, and its space is free when its last
 //! value has moved on. A start never reads it: the log has the same values.
 use crate::{
-    Disk, File, Level, Runtime, checkpoint_files as files, latch::Latch, mailbox::Mailbox, memory,
+    Disk, File, Level, Runtime, checkpoint_files as files, image, latch::Latch, mailbox::Mailbox,
     meters::Meters,
 };
 use detcd_core::{
@@ -51,7 +51,8 @@ impl<R: Runtime> SpillWriter<R> {
         }
         // Pages cannot be dropped before they are on the disk, and a sync of the log would wait for a large backlog.
         let piece_bytes = self.config.limits.checkpoint_read_bytes;
-        let (mut packer, mut piece, mut offset) = (Packer::new(true), Vec::new(), 0);
+        let (mut packer, mut piece, mut offset) =
+            (Packer::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
         let mut records = keyspace.hot_records().peekable();
         while let Some(record) = records.next() {
             let start = piece.len();
@@ -67,7 +68,7 @@ impl<R: Runtime> SpillWriter<R> {
             }
         }
         self.meters.spilled_bytes.add(offset);
-        let mapped = memory::map(&mut file, &self.config).await;
+        let mapped = image::map(&mut file, &self.config).await;
         Ok(mapped.map(|mapped| packer.finish(mapped)))
     }
 }

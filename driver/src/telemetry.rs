@@ -111,7 +111,6 @@ fn level(note: &Note) -> Level {
         | Note::AlarmRaised { .. }
         | Note::AlarmCleared { .. }
         | Note::SpaceLow { .. }
-        | Note::IndexFull { .. }
         | Note::CompactionFailed { .. }
         | Note::LeaseNotRevoked { .. }
         | Note::SnapshotNeeded { .. }

@@ -1,6 +1,7 @@
 //! The main loop of a member: each turn gives the waiting inputs to the core and starts the effects that it returns.
 use crate::{
     Runtime,
+    budget::governor::Governor,
     effect_executor::EffectExecutor,
     mailbox::Mailbox,
     milestones,
@@ -21,6 +22,7 @@ use std::{
 pub struct Turns<R: Runtime> {
     replica: Replica,
     pacer: Pacer,
+    governor: Option<Box<Governor<R>>>,
     effects: Effects,
     batch: Vec<Input>,
     inbox: Mailbox<Input>,
@@ -46,18 +48,19 @@ impl<R: Runtime> Turns<R> {
         replica: Replica,
         effects: Effects,
         inbox: Mailbox<Input>,
-        inputs_max: usize,
+        governor: Option<Governor<R>>,
         executor: EffectExecutor<R>,
         recorder: Option<Box<Recorder>>,
         size_probe: SizeProbe,
     ) -> Turns<R> {
         let (tally, wake) = (replica.tally().clone(), Some(Moment(0)));
-        let batch = Vec::new();
+        let (batch, inputs_max) = (Vec::new(), replica.config().limits.inputs_per_turn);
         // A recording has no place for additional turns.
         let repeats = recorder.is_none() && executor.rt.repeats_turns();
         Turns {
             replica,
             pacer: Pacer::default(),
+            governor: governor.map(Box::new),
             effects,
             batch,
             inbox,
@@ -76,6 +79,9 @@ impl<R: Runtime> Turns<R> {
 
     fn take_turn(&mut self, begun: Moment) {
         self.executor.notice_delay(self.wake.filter(|wake| *wake > Moment(0)), begun, &self.last_turn);
+        if let Some(governor) = &mut self.governor {
+            governor.before_turn(begun, &self.replica, &mut self.pacer, &mut self.batch, &mut self.effects);
+        }
         let pace = self.pacer.before_turn(begun, &self.replica);
         let (inputs, applied_before) = (self.batch.len(), self.replica.applied().0);
         self.batch.extend(pace.map(Input::Pace));
@@ -94,7 +100,8 @@ impl<R: Runtime> Turns<R> {
         if let Some(recorder) = &mut self.recorder {
             meter::exempt(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
         }
-        self.wake = wake.into_iter().chain(self.pacer.after_turn(begun, &self.replica)).min();
+        let retry = self.governor.as_ref().and_then(|governor| governor.wake(begun));
+        self.wake = wake.into_iter().chain(retry).chain(self.pacer.after_turn(begun, &self.replica)).min();
         if self.repeats {
             meter::exempt(|| self.repeat_turn(begun, wake));
         }

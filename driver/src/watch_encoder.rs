@@ -74,7 +74,27 @@ impl Job {
     }
 }
 
-pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits) -> Arc<dyn Deferred> {
+/// Events that `watch_parts` encodes.
+#[derive(Debug)]
+struct Streamed(Draft);
+
+impl Deferred for Streamed {
+    fn poll_encoded(&self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        unreachable!("streamed events have no whole encoding")
+    }
+
+    fn streamed(&self) -> Option<&Draft> {
+        Some(&self.0)
+    }
+}
+
+/// `unread_max`: the budget of unread responses, if there is a memory limit.
+pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits, unread_max: Option<u64>) -> Arc<dyn Deferred> {
+    // The size of more events than a turn visits is only a guess.
+    let (len, size) = draft.extent();
+    if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch_fan_out_changes) {
+        return Arc::new(Streamed(draft));
+    }
     let encoding = Arc::new(Encoding(Mutex::new(State::Running(Vec::new()))));
     let job = Job { encoding: Arc::downgrade(&encoding), result: None };
     rt.spawn_worker("watch-encoder", job.run(rt.clone(), draft, limits));

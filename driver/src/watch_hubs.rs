@@ -2,6 +2,7 @@
 //! own outbox and delays no other stream.
 use crate::{
     Runtime,
+    budget::{Account, Charge, Unread, Waiter},
     mailbox::{Mailbox, Refused},
     meters::Meters,
     outbox::Outbox,
@@ -12,14 +13,16 @@ use crate::{
 use detcd_core::{
     ClientError, Limits, Moment, Rng, StateUpdate,
     saved::Sizes,
-    watch::{Census, Deferred, Draft, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId},
+    watch::{
+        Census, Deferred, Draft, Events, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId,
+    },
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use std::{
     collections::{BTreeMap, VecDeque},
     iter, mem,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -27,11 +30,11 @@ use std::{
 
 pub(crate) enum HubMessage {
     Hub(HubInput),
-    /// A new stream, and the outbox for its replies.
+    /// A new stream, and the way to its client.
     Open {
         stream: StreamId,
         require_leader: bool,
-        outbox: Outbox,
+        outlet: Weak<HubStream>,
     },
     /// Stands for the updates that [`Backlog`] did not admit.
     Skip,
@@ -50,6 +53,7 @@ pub struct WatchHubs {
     replies_max: usize,
     limits: Limits,
     meters: Arc<Meters>,
+    unread: Arc<Unread>,
 }
 
 impl WatchHubs {
@@ -60,12 +64,13 @@ impl WatchHubs {
         config: HubConfig,
         replies_max: usize,
         meters: &Arc<Meters>,
+        unread: &Arc<Unread>,
         rng: &mut Rng,
     ) -> (WatchHubs, Vec<HubTurns<R>>) {
         let limits = config.limits;
         let make = |number| {
             let hub = Hub::new(first.clone(), config, Rng::from_seed(rng.u64()), rt.now());
-            HubTurns::new(rt.clone(), hub, limits, meters.clone(), number == 0)
+            HubTurns::new(rt.clone(), hub, limits, meters.clone(), unread.clone(), number == 0)
         };
         let turns: Vec<HubTurns<R>> = (0..limits.watch_hubs).map(make).collect();
         let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
@@ -80,6 +85,7 @@ impl WatchHubs {
                 replies_max,
                 limits,
                 meters: meters.clone(),
+                unread: unread.clone(),
             },
             turns,
         )
@@ -127,21 +133,34 @@ impl WatchHubs {
         }
     }
 
-    pub(crate) fn open(&self, require_leader: bool) -> Result<HubStream, ClientError> {
+    pub(crate) fn open(&self, require_leader: bool) -> Result<Arc<HubStream>, ClientError> {
         let stream = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
         let hub = self.hubs[stream.0 as usize % self.hubs.len()].clone();
-        let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone());
-        hub.push(HubMessage::Open { stream, require_leader, outbox: outbox.clone() }).map_err(error)?;
-        Ok(HubStream { hub, stream, outbox })
+        let account = self.unread.max.map(|_| self.unread.open());
+        let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone());
+        let outlet = Arc::new(HubStream { hub, stream, outbox, account });
+        outlet
+            .hub
+            .push(HubMessage::Open { stream, require_leader, outlet: Arc::downgrade(&outlet) })
+            .map_err(error)?;
+        Ok(outlet)
     }
 }
 
 /// A stream's connection to its hub.
-#[derive(Clone)]
 pub(crate) struct HubStream {
     hub: Mailbox<HubMessage>,
     stream: StreamId,
     pub outbox: Outbox,
+    /// `None` without a memory limit.
+    pub account: Option<Arc<Account>>,
+}
+
+impl Waiter for HubStream {
+    fn granted(&self, charge: Charge) {
+        self.account.as_ref().and_then(|account| account.replace_ticket(Some(charge)));
+        self.has_room();
+    }
 }
 
 impl HubStream {
@@ -152,6 +171,37 @@ impl HubStream {
     /// Takes the place of a request that the client may not make.
     pub fn reject_request(&self, why: ClientError) -> Result<(), ClientError> {
         self.hub.push(HubMessage::Hub(HubInput::Refused { stream: self.stream, error: why })).map_err(error)
+    }
+
+    /// Charges events to the budget of unread responses. After `None` the stream's watchers lag, which costs no memory,
+    /// until the hub hears of room.
+    fn charge(
+        self: &Arc<Self>,
+        unread: &Unread,
+        events: &Events,
+        ticket: Option<Charge>,
+        limits: &Limits,
+    ) -> Option<Charge> {
+        let bytes = match events.streamed() {
+            Some(_) => {
+                events.len() * size_of::<detcd_core::store::Change>()
+                    + limits.watch_slice_bytes.min(events.size())
+            }
+            None => events.size(),
+        } as u64;
+        if ticket.is_none() {
+            if let Some(charge) = unread.credit.try_take(bytes) {
+                return Some(charge);
+            }
+            if self.outbox.refuse_unless_idle() {
+                return None;
+            }
+            if !unread.is_small(bytes) {
+                unread.credit.enqueue(bytes, Arc::downgrade(self) as _);
+                return None;
+            }
+        }
+        Some(unread.credit.force(bytes))
     }
 
     pub fn has_room(&self) {
@@ -171,7 +221,10 @@ fn error(why: Refused) -> ClientError {
 }
 
 struct Outboxes<R> {
-    open: BTreeMap<StreamId, Outbox>,
+    open: BTreeMap<StreamId, Arc<HubStream>>,
+    unread: Arc<Unread>,
+    /// The last events of this turn, and their charge. A fan-out offers them to stream after stream.
+    charged: Option<(Events, Arc<Charge>)>,
     /// Streams with new events. They are woken when the hub has finished its batch of inputs, so that each sends all events
     /// of the batch in one write. One write per event and stream would make a hub with many streams fall behind.
     readers: VecDeque<Waker>,
@@ -181,25 +234,39 @@ struct Outboxes<R> {
 
 impl<R: Runtime> Sink for Outboxes<R> {
     fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
-        watch_encoder::start(&self.rt, draft, self.limits)
+        watch_encoder::start(&self.rt, draft, self.limits, self.unread.max)
     }
 
     fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        if let Some(outbox) = self.open.get(&stream) {
-            self.readers.extend(outbox.events(reply)?);
-        }
+        let Outboxes { open, unread, charged, limits, readers, .. } = self;
+        let Some(outlet) = open.get(&stream) else { return Ok(()) };
+        let events = &reply.events;
+        let charge = match &outlet.account {
+            Some(account) if !events.is_empty() => {
+                let ticket = account.replace_ticket(None);
+                if !charged.as_ref().is_some_and(|(last, _)| last.is_shared_with(events)) {
+                    let Some(charge) = outlet.charge(unread, events, ticket, limits) else {
+                        return Err(reply);
+                    };
+                    *charged = Some((events.clone(), Arc::new(charge)));
+                }
+                charged.as_ref().map(|(_, charge)| charge.clone())
+            }
+            _ => None,
+        };
+        readers.extend(outlet.outbox.events(reply, charge)?);
         Ok(())
     }
 
     fn control(&mut self, stream: StreamId, response: WatchResponse) {
-        if let Some(outbox) = self.open.get(&stream) {
-            outbox.control(response);
+        if let Some(outlet) = self.open.get(&stream) {
+            outlet.outbox.control(response);
         }
     }
 
     fn end(&mut self, stream: StreamId, end: StreamEnd) {
-        if let Some(outbox) = self.open.remove(&stream) {
-            outbox.end(end);
+        if let Some(outlet) = self.open.remove(&stream) {
+            outlet.outbox.end(end);
         }
     }
 }
@@ -248,10 +315,24 @@ pub struct HubTurns<R: Runtime> {
 }
 
 impl<R: Runtime> HubTurns<R> {
-    fn new(rt: R, hub: Hub, limits: Limits, meters: Arc<Meters>, retires: bool) -> HubTurns<R> {
+    fn new(
+        rt: R,
+        hub: Hub,
+        limits: Limits,
+        meters: Arc<Meters>,
+        unread: Arc<Unread>,
+        retires: bool,
+    ) -> HubTurns<R> {
         let repeats = rt.repeats_turns();
         HubTurns {
-            outboxes: Outboxes { open: BTreeMap::new(), readers: VecDeque::new(), rt: rt.clone(), limits },
+            outboxes: Outboxes {
+                open: BTreeMap::new(),
+                readers: VecDeque::new(),
+                rt: rt.clone(),
+                limits,
+                unread,
+                charged: None,
+            },
             rt,
             hub,
             inbox: Mailbox::bounded(limits.watch_inbox),
@@ -292,8 +373,8 @@ impl<R: Runtime> HubTurns<R> {
                         watch_updates::retire(&self.rt, before);
                     }
                 }
-                HubMessage::Open { stream, outbox, .. } => {
-                    self.outboxes.open.insert(*stream, outbox.clone());
+                HubMessage::Open { stream, outlet, .. } => {
+                    self.outboxes.open.extend(outlet.upgrade().map(|outlet| (*stream, outlet)));
                 }
                 HubMessage::Hub(HubInput::Close { stream }) => self.closed.push(*stream),
                 HubMessage::Hub(_) | HubMessage::Skip | HubMessage::Measure => {}
@@ -314,6 +395,7 @@ impl<R: Runtime> HubTurns<R> {
         if self.hub.is_busy() {
             return;
         }
+        self.outboxes.charged = None;
         self.wake_readers();
         for stream in self.closed.drain(..) {
             self.outboxes.open.remove(&stream);
@@ -370,8 +452,8 @@ impl<R: Runtime> HubTurns<R> {
     }
 
     pub fn stop(self) {
-        for (_, outbox) in self.outboxes.open {
-            outbox.end(StreamEnd(ClientError::Stopped));
+        for (_, outlet) in self.outboxes.open {
+            outlet.outbox.end(StreamEnd(ClientError::Stopped));
         }
     }
 }

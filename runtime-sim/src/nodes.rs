@@ -122,8 +122,13 @@ impl Nodes {
 
     /// The latest state of the member on a machine, if it has booted and still runs. For observers of the world.
     pub fn latest(&self, world: &World, slot: Slot) -> Option<Arc<StateUpdate>> {
+        self.running(world, slot).map(|node| node.latest())
+    }
+
+    /// Like [`Nodes::get`], for observers of the world.
+    pub fn running(&self, world: &World, slot: Slot) -> Option<Node<Sim>> {
         let is_running = |booted: &&Booted| world.is_up(slot) && booted.life == world.life_of(slot);
-        self.lock().get(slot)?.as_ref().filter(is_running).map(|booted| booted.node.latest())
+        self.lock().get(slot)?.as_ref().filter(is_running).map(|booted| booted.node.clone())
     }
 
     /// Drops all members, before the world ends.

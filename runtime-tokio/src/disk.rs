@@ -5,11 +5,14 @@ mod lock;
 pub(crate) mod mapping;
 mod presence;
 mod reserve;
+mod scratch;
+mod usage;
 
 use bytes::Bytes;
-use detcd_driver::{Disk, File};
+use detcd_driver::{Disk, File, Usage};
 pub use file_system::OsFileSystem;
 use mapping::map;
+pub use mapping::release_mapped_pages;
 use presence::Presence;
 use reserve::Reserve;
 use rustix::{buffer::spare_capacity, io::Errno};
@@ -19,7 +22,7 @@ use std::{
     io::{Seek as _, SeekFrom},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -32,6 +35,7 @@ pub struct DataDir {
     locks: lock::Locks,
     /// Locks of log segments by name. etcd takes the same locks, so neither opens the other's segments.
     segments: Mutex<BTreeMap<String, fs::File>>,
+    held: Mutex<usage::Held>,
     is_synced: bool,
 }
 
@@ -77,11 +81,21 @@ impl DataDir {
 
     fn lock(root: &Path) -> io::Result<DataDir> {
         let locks = lock::Locks::take(root)?;
-        Ok(DataDir { root: root.to_path_buf(), locks, segments: Mutex::default(), is_synced: true })
+        Ok(DataDir {
+            root: root.to_path_buf(),
+            locks,
+            segments: Mutex::default(),
+            held: Mutex::default(),
+            is_synced: true,
+        })
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
+    }
+
+    fn held(&self) -> MutexGuard<'_, usage::Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_segment(&self, name: &str, path: &Path) -> io::Result<()> {
@@ -143,6 +157,7 @@ impl Disk for DataDir {
             file.seek(SeekFrom::End(0)).map_err(with_path(&path))?;
         }
         Ok(DataFile {
+            holder: self.held().opened(&path),
             presence: is_segment.then(|| Presence::of(&file, &path)).flatten(),
             file,
             path,
@@ -172,6 +187,7 @@ impl Disk for DataDir {
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
+        self.held().renamed(&self.path(from), self.path(to));
         mapping::renamed(&self.path(from), &self.path(to));
         let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lock) = segments.remove(from) {
@@ -181,9 +197,18 @@ impl Disk for DataDir {
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path(name)).map_err(with_path(&self.path(name)))?;
+        let path = self.path(name);
+        let bytes = fs::metadata(&path).map_or(0, |facts| facts.len());
+        fs::remove_file(&path).map_err(with_path(&path))?;
+        self.held().removed(path, bytes);
         self.segments.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         Ok(())
+    }
+
+    fn usage(&self, folder: &str) -> io::Result<Usage> {
+        let path = self.path(folder);
+        let unlinked = self.held().unlinked_bytes(&path);
+        Ok(Usage { unlinked, ..usage::of(&path)? })
     }
 
     async fn sync_dir(&self, folder: &str) -> io::Result<()> {
@@ -196,6 +221,7 @@ impl Disk for DataDir {
 }
 
 pub struct DataFile {
+    holder: usage::Holder,
     file: fs::File,
     path: PathBuf,
     is_synced: bool,
@@ -240,11 +266,15 @@ impl File for DataFile {
     async fn map(&mut self) -> io::Result<Bytes> {
         #[cfg(feature = "seeded-bugs")]
         self.unsynced.write_to(&mut self.file)?;
-        map(&self.file, &self.path).map_err(with_path(&self.path))
+        map(&self.file, &self.path)
+            .map(|mapped| usage::holding(mapped, &self.holder))
+            .map_err(with_path(&self.path))
     }
 
     async fn map_for_random_reads(&mut self) -> io::Result<Bytes> {
-        mapping::map_with(&self.file, &self.path, libc::MADV_RANDOM).map_err(with_path(&self.path))
+        mapping::map_with(&self.file, &self.path, libc::MADV_RANDOM)
+            .map(|mapped| usage::holding(mapped, &self.holder))
+            .map_err(with_path(&self.path))
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {

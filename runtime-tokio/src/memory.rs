@@ -1,13 +1,28 @@
-//! The memory of this process, and the limit of its control group.
+//! The memory of this process, and the limit of its cgroup.
 use std::{
+    ffi::OsString,
     fs,
+    os::unix::ffi::OsStringExt as _,
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
-/// Control groups of version 1 write "no limit" as the highest number of whole pages.
+/// cgroups of version 1 write "no limit" as the highest number of whole pages.
 const UNLIMITED: u64 = 1 << 62;
 
-/// The memory that the system cannot take back, in bytes. `None` outside Linux.
+static ON_LIMIT: OnceLock<fn(u64)> = OnceLock::new();
+
+/// The program tunes its allocator in `tune`, which gets the memory limit if there is one.
+pub fn on_limit(tune: fn(u64)) {
+    ON_LIMIT.set(tune).expect("a program says this once");
+}
+
+/// Tells the allocator about the limit.
+pub fn conserve(limit: u64) {
+    ON_LIMIT.get().inspect(|tune| tune(limit));
+}
+
+/// The memory that the kernel cannot reclaim, in bytes. `None` outside Linux.
 pub fn used() -> Option<u64> {
     used_in(&fs::read_to_string("/proc/self/status").ok()?)
 }
@@ -17,52 +32,79 @@ fn used_in(status: &str) -> Option<u64> {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         line.split_whitespace().next()?.parse::<u64>().ok()
     };
-    // Files in a tmpfs are shared memory. A large mapped file needs page tables.
-    Some((kib("RssAnon:")? + kib("RssShmem:").unwrap_or(0) + kib("VmPTE:").unwrap_or(0)) << 10)
+    // The driver counts files on a tmpfs, mapped or not. A large mapped file needs page tables.
+    Some((kib("RssAnon:")? + kib("VmPTE:").unwrap_or(0)) << 10)
 }
 
-/// The lowest memory limit of this process's control group and of those above it, in bytes.
+/// The lowest memory limit of this process's cgroup and of those above it, in bytes.
 pub fn limit() -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    limit_by(&read("/proc/self/cgroup".as_ref())?, &read("/proc/self/mountinfo".as_ref())?, read)
+    // Paths in these files are bytes, in any encoding.
+    limit_by(&fs::read("/proc/self/cgroup").ok()?, &fs::read("/proc/self/mountinfo").ok()?, |path| {
+        fs::read_to_string(path).ok()
+    })
 }
 
-fn limit_by(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let files = mounts.lines().filter_map(|mount| limit_files(groups, mount)).flatten();
-    files.filter_map(|file| read(&file)?.trim().parse::<u64>().ok()).filter(|limit| *limit < UNLIMITED).min()
+fn limit_by(groups: &[u8], mounts: &[u8], read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit_in = |file: PathBuf| {
+        let text = read(&file)?;
+        // In version 1, this includes the limits of parents that a container cannot see.
+        let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+        inherited.unwrap_or(&text).trim().parse::<u64>().ok()
+    };
+    let files = split(mounts, b'\n').filter_map(|mount| limit_files(groups, mount)).flatten();
+    files.filter_map(limit_in).filter(|limit| (1..UNLIMITED).contains(limit)).min()
 }
 
-/// The files with limits of this process under one line of `mountinfo`.
-fn limit_files(groups: &str, mount: &str) -> Option<Vec<PathBuf>> {
-    let (place, kind) = mount.split_once(" - ")?;
-    let [_, _, _, root, point] = *place.split(' ').collect::<Vec<_>>().first_chunk()?;
-    let [kind, _, options] = *kind.split(' ').collect::<Vec<_>>().first_chunk()?;
-    // Above `memory.high` the system slows the process down until it is of no use.
-    let (controller, names): (&str, &[&str]) = match kind {
-        "cgroup2" => ("", &["memory.max", "memory.high"]),
-        "cgroup" if options.split(',').any(|option| option == "memory") => {
-            ("memory", &["memory.limit_in_bytes"])
+/// The files with limits of this process under one line of `mountinfo` (proc_pid_mountinfo(5)).
+fn limit_files(groups: &[u8], mount: &[u8]) -> Option<Vec<PathBuf>> {
+    let fields: Vec<&[u8]> = split(mount, b' ').collect();
+    let [_, _, _, root, point, .., b"-", kind, _, options] = fields[..] else { return None };
+    // Above `memory.high` the kernel throttles the process until it is of no use.
+    let (controller, names): (&[u8], _) = match kind {
+        b"cgroup2" => (b"", ["memory.max", "memory.high"]),
+        b"cgroup" if split(options, b',').any(|option| option == b"memory") => {
+            (b"memory", ["memory.limit_in_bytes", "memory.stat"])
         }
         _ => return None,
     };
-    let group = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == controller).then_some(group)
+    let group = split(groups, b'\n').find_map(|line| {
+        let mut parts = line.splitn(3, |byte| *byte == b':').skip(1);
+        split(parts.next()?, b',').any(|name| name == controller).then_some(parts.next()?)
     })?;
-    // A container may see only its own part of the tree.
-    let below = Path::new(group).strip_prefix(root).ok()?;
-    let folders = below.ancestors().map(|folder| Path::new(point).join(folder));
-    Some(folders.flat_map(|folder| names.iter().map(move |name| folder.join(name))).collect())
+    // A container may see only its own part of the tree. A cgroup outside its namespace has `..` in its path.
+    let (group, point) = (PathBuf::from(OsString::from_vec(group.to_vec())), unescaped(point));
+    let below = group.strip_prefix(unescaped(root)).ok().filter(|below| !below.starts_with(".."))?;
+    Some(below.ancestors().flat_map(|folder| names.map(|name| point.join(folder).join(name))).collect())
+}
+
+fn split(bytes: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    bytes.split(move |byte| *byte == separator)
+}
+
+/// `mountinfo` has spaces, tabs, line feeds and backslashes as three octal digits.
+fn unescaped(mut rest: &[u8]) -> PathBuf {
+    let mut path = Vec::new();
+    loop {
+        let (byte, after) = match rest {
+            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..] => {
+                ((a & 7) << 6 | (b & 7) << 3 | c & 7, after)
+            }
+            [byte, after @ ..] => (*byte, after),
+            [] => return OsString::from_vec(path).into(),
+        };
+        path.push(byte);
+        rest = after;
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+    fn limit(groups: &str, mounts: impl AsRef<[u8]>, files: &[(&str, &str)]) -> Option<u64> {
         let read =
             |path: &Path| files.iter().find(|(name, _)| path == Path::new(name)).map(|it| it.1.to_string());
-        limit_by(groups, mounts, read)
+        limit_by(groups.as_bytes(), mounts.as_ref(), read)
     }
 
     #[test]
@@ -94,10 +136,22 @@ mod tests {
     }
 
     #[test]
+    fn hidden_parents_and_odd_names_hide_no_limit() {
+        let mount = r"41 30 0:32 /a\134x2db:c /my\040cg ro - cgroup cgroup rw,memory";
+        let stat =
+            [("/my cg/memory.stat", "cache 1\nhierarchical_memory_limit 500\nhierarchical_memsw_limit 9\n")];
+        assert_eq!(limit(r"4:memory:/a\x2db:c", mount, &stat), Some(500));
+        let mounts =
+            b"50 24 8:2 / /caf\xe9 rw - vfat /dev/sdb1 rw\n30 24 0:26 / /cg rw a:1 b:2 - cgroup2  rw\n";
+        assert_eq!(limit("0::/", mounts, &[("/cg/memory.max", "700")]), Some(700));
+        assert_eq!(limit("0::/../other", mounts, &[("/cg/memory.max", "700")]), None);
+    }
+
+    #[test]
     fn pages_of_files_are_not_in_use() {
         let status =
             "VmRSS:\t 900 kB\nRssAnon:\t  100 kB\nRssFile:\t 780 kB\nRssShmem:\t 20 kB\nVmPTE:\t 3 kB\n";
-        assert_eq!(used_in(status), Some(123 << 10));
+        assert_eq!(used_in(status), Some(103 << 10));
         assert_eq!(used_in("Name:\tetcd\n"), None);
     }
 }

@@ -22,11 +22,12 @@ fn main() -> ExitCode {
 #[cfg(feature = "mimalloc")]
 #[allow(unsafe_code, reason = "allocators have no safe interface")]
 mod memory {
-    use detcd_runtime_tokio::{free_lists::FreeLists, threads};
+    use detcd_runtime_tokio::{free_lists::FreeLists, memory, threads};
     use mimalloc::MiMalloc;
     use std::{
         alloc::{GlobalAlloc, Layout},
-        ffi::c_void,
+        ffi::{c_int, c_long, c_void},
+        sync::atomic::{AtomicBool, Ordering::Relaxed},
         thread,
         time::Duration,
     };
@@ -39,6 +40,12 @@ mod memory {
     /// The alignment of all that `mi_malloc` returns.
     const ALIGNMENT: usize = 8;
 
+    /// `mi_option_purge_delay`, in milliseconds.
+    const PURGE_DELAY: c_int = 15;
+    /// Below this limit, huge pages and free lists would take much of it.
+    const FRUGAL_BYTES: u64 = 1 << 30;
+    static IS_FRUGAL: AtomicBool = AtomicBool::new(false);
+
     unsafe extern "C" {
         fn mi_malloc(size: usize) -> *mut c_void;
         fn mi_zalloc(size: usize) -> *mut c_void;
@@ -46,6 +53,8 @@ mod memory {
         /// Gives memory back to the system that is unused by this thread, or by all. Without `force`, only what was
         /// not needed for a while.
         fn mi_collect(force: bool);
+        fn mi_option_get(option: c_int) -> c_long;
+        fn mi_option_set(option: c_int, value: c_long);
     }
 
     /// mimalloc without the functions for aligned memory where the usual alignment is enough. They make room for any
@@ -91,24 +100,45 @@ mod memory {
         }
     }
 
+    /// Huge pages, and free memory that waits for its purge, count for a limit.
+    fn stay_within(limit: u64) {
+        if limit < FRUGAL_BYTES {
+            IS_FRUGAL.store(true, Relaxed);
+            detcd::process::end_huge_pages();
+        }
+        // SAFETY: it reads a number.
+        let usual = unsafe { mi_option_get(PURGE_DELAY) };
+        let collect = move || loop {
+            let is_close = memory::used().is_some_and(|used| used > limit / 2);
+            // SAFETY: the option is a number that the allocator reads whenever it frees a page, and any thread may collect.
+            unsafe {
+                // Without a delay, mimalloc does not look for purges that are pending.
+                mi_option_set(PURGE_DELAY, usual);
+                if is_close {
+                    mi_collect(true);
+                    mi_option_set(PURGE_DELAY, 0);
+                }
+            }
+            thread::sleep(Duration::from_millis(25));
+        };
+        thread::Builder::new().name("memory-purge".to_string()).spawn(collect).ok();
+    }
+
     /// The allocator gives memory back only while it is in use: an idle member would keep all that a load, a start or a
     /// checkpoint needed.
     pub fn return_unused() {
+        memory::on_limit(stay_within);
         threads::tidy_with(|| {
-            super::ALLOCATOR.0.reset();
+            if !IS_FRUGAL.load(Relaxed) {
+                super::ALLOCATOR.0.reset();
+            }
             // SAFETY: it may be called at any time from any thread.
             unsafe { mi_collect(false) }
         });
-        let collect = || {
+        let collect = || loop {
             thread::sleep(INTERVAL);
-            // Huge pages speed up a start. Later the system would join pages into them, and fill the holes in between.
-            #[cfg(target_os = "linux")]
-            rustix::thread::disable_transparent_huge_pages(true).ok();
-            loop {
-                // SAFETY: see above.
-                unsafe { mi_collect(true) };
-                thread::sleep(INTERVAL);
-            }
+            // SAFETY: see above.
+            unsafe { mi_collect(true) };
         };
         // Without the thread, the member only needs more memory.
         thread::Builder::new().name("memory".to_string()).spawn(collect).ok();

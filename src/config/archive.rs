@@ -46,6 +46,8 @@ impl Archive {
         if buffer_bytes < BUFFER_BYTES_MIN {
             return Err(format!("--archive-buffer-bytes must be at least {BUFFER_BYTES_MIN}"));
         }
+        let defaults =
+            super::memory::archive_within(super::memory::limit(values)?, ArchiveSettings::default());
         let settings = ArchiveSettings {
             interval: span(interval)
                 .filter(|_| interval >= INTERVAL_MIN)
@@ -53,8 +55,12 @@ impl Archive {
             keep: span(keep),
             always: values.switch("archive-always"),
             stays_alone: values.switch("archive-restore"),
-            buffer_bytes,
-            ..ArchiveSettings::default()
+            buffer_bytes: if values.is_set("archive-buffer-bytes") {
+                buffer_bytes
+            } else {
+                defaults.buffer_bytes
+            },
+            ..defaults
         };
         let cacert = Some(values.text("archive-cacert")).filter(|path| !path.is_empty()).map(PathBuf::from);
         Ok(Some(Archive { location, cacert, settings }))
@@ -92,7 +98,17 @@ mod tests {
     use detcd_core::Span;
 
     fn archive(args: &[&str]) -> Result<Option<ArchiveSettings>, String> {
-        Settings::from_args(args).map(|settings| settings.archive.map(|archive| archive.settings))
+        Settings::from_args(&[&["--memory-limit-bytes=-1"], args].concat())
+            .map(|settings| settings.archive.map(|archive| archive.settings))
+    }
+
+    #[test]
+    fn a_memory_limit_lowers_only_the_default_buffer() {
+        let buffer = |flag| {
+            archive(&["--archive=/b", "--memory-limit-bytes=240000000", flag]).unwrap().unwrap().buffer_bytes
+        };
+        assert_eq!(buffer("--archive-always"), 10_000_000);
+        assert_eq!(buffer("--archive-buffer-bytes=50000000"), 50_000_000);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `--memory-limit-bytes`.
 use super::Values;
-use detcd_core::{Config, MemoryBudget};
+use detcd_core::{Config, DiskBudget, Limits, MemoryBudget};
+use detcd_driver::ArchiveSettings;
 use detcd_runtime_tokio::memory;
 
 /// The program and its buffers alone fill much of a lower limit.
@@ -20,13 +21,37 @@ pub fn limit(values: &Values) -> Result<Option<u64>, String> {
 
 /// Fits the settings that take memory to a limit.
 pub fn within(limit: Option<u64>, config: Config) -> Config {
+    let config = Config { disk: Some(DiskBudget::default()), ..config };
     let Some(budget) = limit.map(MemoryBudget::of_limit) else { return config };
     let hot = usize::try_from(budget.hot).unwrap_or(usize::MAX);
+    // Forty responses share the budget of those that are not read.
+    let (limits, slice) =
+        (config.limits, usize::try_from(budget.unread / 40).unwrap_or(usize::MAX).max(32 << 10));
     Config {
         memory: Some(budget),
-        cold_from_bytes: config.cold_from_bytes.min(Some(budget.hot)),
+        cold_from_bytes: config.cold_from_bytes.min(Some(budget.hot / 4)),
         max_apply_bytes: config.max_apply_bytes.min(hot / 2),
-        max_uncommitted_bytes: config.max_uncommitted_bytes.min(budget.limit / 8),
+        // Messages to a slow follower keep their entries after the log has dropped them.
+        max_inflight_messages: config.max_inflight_messages.min((hot / config.max_message_bytes).max(4)),
+        limits: Limits {
+            range_slice_bytes: limits.range_slice_bytes.min(slice),
+            watch_slice_bytes: limits.watch_slice_bytes.min(slice),
+            watch_slices_cached: limits.watch_slices_cached.min((hot >> 21).max(1)),
+            // Each holds a view and its changes.
+            watch_updates_waiting: limits.watch_updates_waiting.min((hot >> 18).max(8)),
+            ..limits
+        },
         ..config
+    }
+}
+
+/// The same for the buffers of the archive's uploader.
+pub fn archive_within(limit: Option<u64>, settings: ArchiveSettings) -> ArchiveSettings {
+    let Some(limit) = limit else { return settings };
+    ArchiveSettings {
+        buffer_bytes: settings.buffer_bytes.min(limit / 24),
+        file_bytes: settings.file_bytes.min(limit / 128),
+        part_bytes: settings.part_bytes.min(usize::try_from(limit / 128).unwrap_or(usize::MAX)),
+        ..settings
     }
 }

@@ -154,7 +154,7 @@ pub const FLAGS: &[Flag] = flags! {
     "archive" Text "" "continuous backup to s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///PATH; give it to every member";
     "archive-interval" Duration "5s" "time that a write waits for others to share its upload";
     "archive-keep" Duration "720h" "time for which every moment can be restored; at least 1h, 0 keeps everything";
-    "archive-buffer-bytes" Unsigned "67108864" "memory for the newest entries, which bridge an outage of the store or a change of the leader";
+    "archive-buffer-bytes" Unsigned "67108864" "memory for the newest entries, which bridge an outage of the store or a change of the leader; unless given, at most 1/24 of the memory limit";
     "archive-cacert" Text "" "further authorities that the store's certificate is verified against";
     "archive-always" Switch "false" "upload also while another member leads, for example one without an archive";
     "archive-restore" Switch "false" "begin with the archive's newest state if the data directory is empty; only for a cluster of one member";
@@ -170,8 +170,8 @@ pub const FLAGS: &[Flag] = flags! {
     "distributed-tracing-sampling-rate" Signed "0" "how many of a million traces are recorded; those that a client records are always continued";
     "unsafe-no-fsync" Switch "false" "disable fsync; unsafe, loses data when the machine fails";
     "version" Switch "false" "print the version and exit";
-    "max-wals" Unsigned "5" "no effect: the log is kept from the older of two checkpoints on";
-    "max-snapshots" Unsigned "5" "no effect: the newest two checkpoints are kept";
+    "max-wals" Unsigned "5" "no effect: the WAL is kept from the oldest checkpoint on";
+    "max-snapshots" Unsigned "5" "no effect: at most two checkpoints are kept";
     "initial-election-tick-advance" Switch "true" "hold the first election soon after the other members are connected, not after a whole timeout";
     "backend-bbolt-freelist-type" Text "map" "no effect: there is no bbolt database";
     "backend-batch-interval" Duration "0s" "no effect: there is no bbolt database";

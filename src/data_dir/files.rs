@@ -5,17 +5,24 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use detcd_core::checkpoint::{Image, Loaded, Planning};
-use detcd_core::{Line, SeededBugs};
+use detcd_core::{Line, MemoryBudget, SeededBugs};
 use detcd_driver::Level;
 use detcd_driver::startup::{Files, Scratch};
-use detcd_runtime_tokio::disk::OsFileSystem;
+use detcd_runtime_tokio::{
+    disk::{OsFileSystem, release_mapped_pages},
+    memory,
+};
 use sha2::{Digest as _, Sha256};
 
 use crate::go::describe;
 
 /// For operations that log nothing.
-pub const FILES: Files =
-    Files { system: &OsFileSystem, log: &|_: Level, _: &Line| {}, bugs: SeededBugs::NONE };
+pub const FILES: Files = Files {
+    system: &OsFileSystem,
+    log: &|_: Level, _: &Line| {},
+    bugs: SeededBugs::NONE,
+    memory: &|| memory::limit().map(MemoryBudget::of_limit),
+};
 
 /// Bytes per read.
 const PIECE_BYTES: usize = 1 << 20;
@@ -115,7 +122,17 @@ pub fn write_snapshot(path: &Path, image: Image) -> Result<(), String> {
     })
 }
 
-/// A file in this folder that has no name, so that it goes when the process ends.
+/// Files in this directory that have no names, so that they go when the process ends.
 pub fn scratch(folder: &Path) -> Result<Box<dyn Scratch>, String> {
-    FILES.scratch(folder).map_err(|error| describe("create a file in", folder, &error))
+    FILES.scratch(folder, (FILES.memory)()).map_err(|error| describe("create a file in", folder, &error))
+}
+
+/// A tool reads each value of a mapped file once. The pages would stay resident, and count for a pod's working set.
+pub fn keep_resident_set_small() {
+    let release = || loop {
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        release_mapped_pages();
+    };
+    // Without the thread, the kernel still reclaims them.
+    std::thread::Builder::new().spawn(release).ok();
 }

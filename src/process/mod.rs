@@ -35,3 +35,9 @@ pub fn spawn(command: &mut Command) -> io::Result<Child> {
     setrlimit(Resource::Nofile, raised)?;
     child
 }
+
+/// Huge pages speed up a start. Later they would make the holes of the heap resident.
+pub fn end_huge_pages() {
+    #[cfg(target_os = "linux")]
+    rustix::thread::disable_transparent_huge_pages(true).ok();
+}

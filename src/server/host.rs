@@ -15,7 +15,8 @@ use detcd_runtime_tokio::{
 use std::{net::IpAddr, pin::Pin, time::Duration};
 use tokio::task::JoinHandle;
 
-pub const FILES: Files = Files { system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE };
+pub const FILES: Files =
+    Files { system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE, memory: &|| None };
 
 type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

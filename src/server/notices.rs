@@ -46,15 +46,12 @@ pub fn log_limits(settings: &Settings) {
     );
 }
 
-/// The size of a small record in the database, and its memory, in bytes: a key of 32 bytes and a value of 256.
-const USUAL_RECORD: (u64, u64) = (340, 120);
-
 /// Says what the memory limit holds, and warns if the quota promises more.
 pub fn log_memory_limit(settings: &Settings) {
     let Some(budget) = settings.memory_limit.map(MemoryBudget::of_limit) else { return };
     let size = |bytes: u64| human_size(i64::try_from(bytes).unwrap_or(i64::MAX));
-    let (stored, held) = USUAL_RECORD;
-    let revisions = budget.index / held;
+    let (stored, needed) = MemoryBudget::USUAL_KEY;
+    let revisions = budget.state / needed;
     tracing::info!(
         "memory-limit-bytes" = budget.limit,
         "memory-limit-size" = size(budget.limit),
@@ -62,10 +59,11 @@ pub fn log_memory_limit(settings: &Settings) {
         "enabled memory limit"
     );
     let quota = u64::try_from(quota::effective(settings.quota_backend_bytes));
-    if let Some(quota) = quota.ok().filter(|quota| *quota > revisions.saturating_mul(stored)) {
+    if let Some(quota) = quota.ok().filter(|quota| budget.limit < MemoryBudget::advised(*quota)) {
         tracing::warn!(
             "memory-limit-size" = size(budget.limit),
             "quota-size" = size(quota),
+            "advised-memory-limit-bytes" = MemoryBudget::advised(quota),
             "least-average-value-bytes" = (quota / revisions.max(1)).saturating_sub(stored - 256),
             "the quota does not fit the memory limit unless values are large; NOSPACE may come earlier"
         );

@@ -107,7 +107,12 @@ pub async fn start(
         disk.release_backend();
         Ok(disk)
     };
-    let Prepared { disk, owner, backend } = startup::prepare(FILES, &machine, flags, lock).await?;
+    let budget = settings.memory_limit.map(detcd_core::MemoryBudget::of_limit);
+    if let Some(budget) = budget {
+        detcd_runtime_tokio::memory::conserve(budget.limit);
+    }
+    let files = startup::Files { memory: &move || budget, ..FILES };
+    let Prepared { disk, owner, backend } = startup::prepare(files, &machine, flags, lock).await?;
     let (stop, stopping) = stop::stop();
     let (opener, opening) = net::opening();
     let peer_threads =
@@ -168,6 +173,7 @@ pub async fn start(
     // The member's start may have replaced the file.
     drop(backend);
     let backend = startup::lock_backend(FILES, folder, true)?;
+    crate::process::end_huge_pages();
     let marking = Arc::new((forcing, machine, OnceCell::new()));
 
     let mut reloads = certificates.reloads();

@@ -1,7 +1,9 @@
 //! A member with more data than its memory limit. The limit is given by the flag, so no control group is needed.
 
-use crate::support::{Folder, Member, alone, error_of, hash_kv, put, started, stdout_of};
-use detcd_proto::etcdserverpb::{self as pb, request_op::Request};
+use crate::support::{Folder, Member, alone, error_of, hash_kv, in_time, json, put, started, stdout_of};
+use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
+use detcd_runtime_tokio::grpc::clients::WatchClient;
+use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
 
 const LIMIT: u64 = 128 << 20;
 const VALUE_BYTES: usize = 1_800;
@@ -47,6 +49,82 @@ async fn data_beyond_the_limit_is_written_read_and_recovered() {
     let last = stdout_of(member.etcdctl(&["get", "k", "--prefix", "--order=DESCEND", "--limit=1"]));
     assert_eq!(last, format!("{}\n{}\n", key(KEYS - 1), value(KEYS - 1)));
     assert_eq!(stdout_of(member.etcdctl(&["alarm", "list"])), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
+    let folder = Folder::new("memory-unread");
+    let member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
+    let mut watches = Vec::new();
+    for number in 0..8 {
+        let create = pb::WatchCreateRequest { key: key(number).into(), ..Default::default() };
+        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = stream::iter([create]).chain(stream::pending());
+        let mut watch = WatchClient::new(member.channel()).watch(requests).await.unwrap().into_inner();
+        assert!(in_time(watch.message()).await.unwrap().unwrap().created);
+        watches.push(watch);
+    }
+    for number in 0..320 {
+        member.kv().put(put(&key(number % 8), &"v".repeat(200_000))).await.unwrap();
+    }
+    member.wait_for_line("cancelled streams whose clients do not read");
+    assert_eq!(stdout_of(member.etcdctl(&["alarm", "list"])), "");
+
+    // Each stream has all its events, or a gapless start of them and a code after which clients resume.
+    let mut cancelled = 0;
+    for mut watch in watches {
+        let mut versions = Vec::new();
+        while versions.len() < 40 {
+            match in_time(watch.message()).await {
+                Ok(response) => versions
+                    .extend(response.unwrap().events.into_iter().map(|event| event.kv.unwrap().version)),
+                Err(status) => {
+                    assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+                    cancelled += 1;
+                    break;
+                }
+            }
+        }
+        assert!(versions.iter().copied().eq(1..=versions.len() as i64), "{versions:?}");
+    }
+    assert!(cancelled > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_of_many_slices_is_one_json_object() {
+    let folder = Folder::new("memory-json");
+    let member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
+    for number in 0..60 {
+        member.kv().put(put(&key(number), &"v".repeat(30_000))).await.unwrap();
+    }
+    let range = json(&member.http_post("/v3/kv/range", r#"{"key":"aw==","range_end":"bA==","limit":50}"#).1);
+    assert!(range["count"] == "60" && range["more"] == true && range["header"]["revision"] == "61");
+    let pairs = range["kvs"].as_array().unwrap();
+    assert_eq!(pairs.len(), 50);
+    assert!(pairs.iter().all(|pair| pair["value"] == "dnZ2".repeat(10_000)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_names_the_limit_that_its_data_needs() {
+    let folder = Folder::new("memory-lowered");
+    let mut member = started(&folder, &["--snapshot-count=5"]);
+    for first in (0..4_000).step_by(100) {
+        let op = |number| pb::RequestOp {
+            request: Some(Request::RequestPut(put(&key(number).repeat(2_000), "v"))),
+        };
+        let success = (first..first + 100).map(op).collect();
+        member.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
+    }
+    let hash = hash_kv(&member);
+    member.terminate();
+    member.flag(&format!("--memory-limit-bytes={}", 32 << 20));
+    member.start();
+    assert!(!member.wait_ended().success());
+    let line = member.wait_for_line("the data needs a memory limit of about ");
+    let mib: u64 = line.split_once("about ").unwrap().1.split_once(' ').unwrap().0.parse().unwrap();
+    member.flag(&format!("--memory-limit-bytes={}", mib << 20));
+    member.start_healthy();
+    assert_eq!(hash_kv(&member), hash);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod archive;
 mod bench;
 mod cargo;
 mod clients;
+mod fills;
 mod kills;
 mod package;
 mod pgo;
@@ -86,6 +87,9 @@ enum Task {
     /// Kill another server under load, and start this one on what is left
     #[command(after_help = kills::HELP)]
     Kills(kills::Options),
+    /// Fill members to their memory and disk limits, kill them, and empty them
+    #[command(after_help = fills::HELP)]
+    Fills(fills::Options),
     /// Compare the speed and memory of this etcd with those of another one
     #[command(after_help = bench::HELP)]
     Bench(bench::Options),
@@ -128,6 +132,7 @@ fn main() -> ExitCode {
         Task::Applications(options) => clients::applications::run(&root, &options),
         Task::Archive(options) => archive::run(&root, &options),
         Task::Kills(options) => kills::run(&root, &options),
+        Task::Fills(options) => fills::run(&root, &options),
         Task::Bench(options) => bench::run(&root, &options),
         Task::Pgo(options) => pgo::run(&root, &options),
         Task::Package(options) => package::run(&root, &options),

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, archive, clients, kills, package, simulator};
+use crate::{Failure, archive, clients, fills, kills, package, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -21,6 +21,9 @@ pub struct Options {
     /// Scripts test etcd, etcdctl, etcdutl and jepsen-like of this folder instead of a release build
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
+    /// A cgroup with the memory controller, in which the fills create others; without it, they are skipped
+    #[arg(long, value_name = "DIR")]
+    cgroup: Option<PathBuf>,
 }
 
 const STEPS: &[(&str, Run)] = &[
@@ -53,6 +56,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 ];
 
 const KILLS: &str = "kills of etcd";
+const FILLS: &str = "fills";
 
 /// Number of chains for [`certificates`].
 const CHAINS: u64 = 300_000;
@@ -72,11 +76,16 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         (name, Box::new(move |root: &Path| test_programs(root, options, name, args)) as Step)
     });
     let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
+    let fills = (FILLS, Box::new(|root: &Path| fill_members(root, options)) as Step);
     let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
-    let chosen: Vec<_> = steps.chain([kills]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
+    let chosen: Vec<_> =
+        steps.chain([kills, fills]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
     if chosen.is_empty() {
-        let names =
-            STEPS.iter().map(|step| step.0).chain([KILLS]).chain(SCRIPTS.iter().map(|script| script.0));
+        let names = STEPS
+            .iter()
+            .map(|step| step.0)
+            .chain([KILLS, FILLS])
+            .chain(SCRIPTS.iter().map(|script| script.0));
         return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
     }
     run_all("soak", root, &chosen)
@@ -95,6 +104,16 @@ fn salvage(root: &Path) -> Result<(), Failure> {
     let mut tests = cargo::shared_build(root, "test");
     tests.env("WAL_DAMAGES", WAL_DAMAGES.to_string());
     cargo::run(tests, &["--lib", "--", "--nocapture", "check::salvage::"])
+}
+
+fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
+    let Some(cgroup) = options.cgroup.clone() else {
+        println!("skipped: needs --cgroup");
+        return Ok(());
+    };
+    let (etcd, first) =
+        (options.binaries.as_ref().map(|folder| folder.join("etcd")), simulator::commit_number(root)?);
+    fills::run(root, &fills::Options { cgroup, etcd, first, fills: fills::FILLS, jobs: 2 })
 }
 
 fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {

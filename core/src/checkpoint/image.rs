@@ -1,8 +1,8 @@
 //! Writes a view as one bbolt file, from its first page to its last.
 //!
 //! One walk over the rows adds up their sizes and so assigns every page before the first is written. Each bucket's
-//! leaves come before the branches above them, and the root bucket comes last. Pages are filled; a row longer than a
-//! page gets pages of its own. Small buckets are stored inline in the root bucket, as bbolt does. There are no free
+//! leaves come before the branches above them, and the root bucket comes last. A leaf takes overflow pages until
+//! little of it is padding. Small buckets are stored inline in the root bucket, as bbolt does. There are no free
 //! pages.
 use super::{
     LogPosition, View,
@@ -14,6 +14,10 @@ use alloc::{boxed::Box, vec::Vec};
 
 /// The number of meta pages at the beginning.
 const METAS: u64 = 2;
+
+/// At most one in this many bytes of a leaf is padding. With one row to a leaf, rows just above half a page or a whole
+/// page would double the image.
+pub const PADDING_ONE_IN: usize = 16;
 
 /// The file, written page by page.
 #[derive(Debug)]
@@ -343,7 +347,7 @@ impl Level {
     /// Adds an entry of `bytes` bytes, its element included.
     fn add(&mut self, at: usize, key_len: usize, bytes: usize) {
         match &mut self.open {
-            Some((node, size)) if *size + bytes <= PAGE => {
+            Some((node, size)) if takes(*size, bytes) => {
                 node.count += 1;
                 *size += bytes;
             }
@@ -367,6 +371,12 @@ impl Level {
         self.next_page += pages as u64;
         self.nodes.push(node);
     }
+}
+
+/// Whether a node of `size` bytes takes another entry: the entry fits its last page, or too much of it would be padding.
+fn takes(size: usize, entry: usize) -> bool {
+    let padding = size.next_multiple_of(PAGE) - size;
+    entry <= padding || padding > size / PADDING_ONE_IN
 }
 
 fn size(bytes: usize) -> u32 {

@@ -33,13 +33,30 @@ impl Sink for Inspecting {
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        self.note(key, value);
+        self.loading.row(key, value)
+    }
+
+    fn row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> Result<(), &'static str> {
+        self.note(key, value);
+        self.loading.row_at(key, value, offset)
+    }
+}
+
+impl AsMut<Loading> for Inspecting {
+    fn as_mut(&mut self) -> &mut Loading {
+        &mut self.loading
+    }
+}
+
+impl Inspecting {
+    fn note(&mut self, key: &[u8], value: &[u8]) {
         self.hash = crc32c::chain(crc32c::chain(self.hash, key), value);
         if self.in_keys
             && let Some(((main, _), _)) = parse_revision(key)
         {
             self.revision = main;
         }
-        self.loading.row(key, value)
     }
 }
 
@@ -47,7 +64,7 @@ pub type Inspector = Walk<Inspecting>;
 
 impl Inspector {
     pub fn new(file_len: u64) -> Inspector {
-        let loading = Loading::new(SeededBugs::NONE);
+        let loading = Loading::new(file_len, SeededBugs::NONE);
         let inspecting =
             Inspecting { hash: 0, revision: 0, in_keys: false, has_unknown_data: false, loading };
         Walk::through(file_len, inspecting)

@@ -6,7 +6,7 @@ use crate::{
     json::{self, Value},
     lease,
     state::member_json,
-    store::{MappedFile, Restoring, parse_revision},
+    store::{Restoring, parse_revision},
     version::Version,
 };
 use alloc::{
@@ -35,7 +35,7 @@ pub struct Loading {
     bucket: Option<Bucket>,
     /// The buckets of the file, empty ones included.
     buckets: BTreeSet<Bucket>,
-    keyspace: Restoring,
+    pub(super) keyspace: Restoring,
     scheduled: Option<i64>,
     finished: Option<i64>,
     leases: lease::Table,
@@ -57,11 +57,11 @@ pub struct Loading {
 type Checked = Result<(), &'static str>;
 
 impl Loading {
-    pub fn new(bugs: SeededBugs) -> Loading {
+    pub fn new(file_len: u64, bugs: SeededBugs) -> Loading {
         Loading {
             bucket: None,
             buckets: BTreeSet::new(),
-            keyspace: Restoring::with_bugs(bugs),
+            keyspace: Restoring::new(file_len, bugs),
             scheduled: None,
             finished: None,
             leases: lease::Table::with_bugs(bugs),
@@ -78,11 +78,6 @@ impl Loading {
             storage_version: None,
             has_unknown_data: false,
         }
-    }
-
-    /// Leaves values in this file: `all`, or the large ones.
-    pub fn map(&mut self, image: MappedFile, all: bool) {
-        self.keyspace.map(image, all);
     }
 
     pub fn has_unknown_data(&self) -> bool {
@@ -135,7 +130,9 @@ impl Loading {
         if lease.id == 0 || lease.ttl > TTL_MAX || !(0..=TTL_MAX).contains(&lease.remaining_ttl) {
             return Err("a lease that cannot have been granted");
         }
-        self.leases.restore(lease.id, lease.ttl, lease.remaining_ttl);
+        if self.keyspace.admit_lease() {
+            self.leases.restore(lease.id, lease.ttl, lease.remaining_ttl);
+        }
         Ok(())
     }
 
@@ -194,6 +191,12 @@ impl Loading {
         }
         self.members.insert(described.member.id, described.member);
         Ok(())
+    }
+}
+
+impl AsMut<Loading> for Loading {
+    fn as_mut(&mut self) -> &mut Loading {
+        self
     }
 }
 

@@ -7,7 +7,10 @@ use super::{
     Loaded, Loading,
     page::{BUCKET, Element, Elements, HEADER, Header, META, Meta, u64_at},
 };
-use crate::{Limits, SeededBugs, store::MappedFile};
+use crate::{
+    Limits, SeededBugs,
+    store::{Heap, MappedFile},
+};
 use alloc::{collections::VecDeque, vec, vec::Vec};
 use core::fmt;
 
@@ -98,13 +101,7 @@ const META_BYTES: usize = HEADER + META;
 impl Loader {
     /// `file_len` is in bytes; bytes after the last page are ignored.
     pub fn new(file_len: u64, bugs: SeededBugs) -> Loader {
-        Walk::through(file_len, Loading::new(bugs))
-    }
-
-    /// Leaves values in `image`, the same file mapped into memory, instead of copying them: `all`, or the large ones.
-    pub fn with_image(mut self, image: MappedFile, all: bool) -> Loader {
-        self.sink.map(image, all);
-        self
+        Walk::through(file_len, Loading::new(file_len, bugs))
     }
 
     /// Reads at most this many bytes at once, and at least a page.
@@ -114,6 +111,25 @@ impl Loader {
 
     pub fn finish(self) -> Result<Loaded, Damage> {
         self.into_sink()?.finish().map_err(|why| Damage { page: 0, why })
+    }
+}
+
+impl<S: AsMut<Loading>> Walk<S> {
+    /// Leaves values in `image`, the same file mapped into memory, instead of copying them: `all`, or the large ones.
+    pub fn with_image(mut self, image: MappedFile, all: bool) -> Self {
+        self.sink.as_mut().keyspace.map(image, all);
+        self
+    }
+
+    /// Takes at most this much memory, in bytes. The caller must ask for the [`Walk::excess`] before it finishes.
+    pub fn within(mut self, memory: Option<u64>) -> Self {
+        self.sink.as_mut().keyspace.limit_memory(memory);
+        self
+    }
+
+    /// The memory of a state that did not fit. Every row was checked, but the result lacks keys and leases.
+    pub fn excess(&mut self) -> Option<Heap> {
+        self.sink.as_mut().keyspace.excess()
     }
 }
 
@@ -169,6 +185,15 @@ impl<S: Sink> Walk<S> {
             Step::Pages => self.pages(bytes),
             Step::Done => Ok(()),
         }
+    }
+
+    /// Walks through a whole file in memory.
+    pub fn give_all(&mut self, file: &[u8]) -> Result<(), Damage> {
+        while let Some((offset, len)) = self.wants() {
+            let rest = usize::try_from(offset).ok().and_then(|offset| file.get(offset..)).unwrap_or_default();
+            self.give(rest.get(..len).unwrap_or(rest))?;
+        }
+        Ok(())
     }
 
     fn metadata(&mut self, bytes: &[u8]) -> Result<(), Damage> {

@@ -39,7 +39,7 @@ mod testing;
 
 pub use adopt::{adopt, is_v2_write};
 pub use hash::Hashing;
-pub use image::{Image, Planning};
+pub use image::{Image, PADDING_ONE_IN, Planning};
 pub use inspect::{Inspected, Inspecting, Inspector};
 pub use loaded::{Loaded, Loading};
 pub use loader::{Damage, Loader, Sink, Walk};

@@ -49,6 +49,9 @@ enum Op {
     },
     /// Enough records in a row for blocks whose heads are shared.
     Fill(u8),
+    /// Enough versions of a key for runs.
+    Overwrite(u8, usize),
+    DeleteAll,
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -67,7 +70,28 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (1..90usize).prop_map(|visits| Op::MoveStep(Holder::Spill, visits)),
         1 => any::<bool>().prop_map(|all| Op::Restart { all }),
         1 => (1..80u8).prop_map(Op::Fill),
+        2 => (8..14u8, 1..90usize).prop_map(|(key, times)| Op::Overwrite(key, times)),
+        1 => Just(Op::DeleteAll),
     ]
+}
+
+/// Some keys are long enough to be shared, and one for a length of its own in the head.
+fn name(key: u8) -> Vec<u8> {
+    let padding = if key == 13 { 200 } else { 30 * usize::from((10..20).contains(&key)) };
+    [vec![b'k', key], vec![b'-'; padding]].concat()
+}
+
+/// The results of reads and watches at some past revisions.
+fn past(store: &Store) -> Vec<(usize, Vec<&Record>)> {
+    let (keyspace, all) = (store.keyspace(), KeyRange::all());
+    let revisions =
+        [1, 9, 70].map(|back| (keyspace.revision() - back).max(keyspace.compact_revision()).max(1));
+    let found = |at| {
+        let changes = keyspace.versions_from(&KeyRange::new(name(10).into(), name(14).into()), at).1;
+        let changes = changes.flat_map(|change| [Some(change), keyspace.prev(change)]).flatten();
+        (keyspace.count(&all, at), keyspace.range(&all, at).chain(changes).collect())
+    };
+    revisions.map(found).into()
 }
 
 struct World {
@@ -100,12 +124,12 @@ impl World {
                 self.next_value += 1;
                 let value: Vec<u8> = self.next_value.to_le_bytes().into_iter().cycle().take(len).collect();
                 for store in [&mut self.store, &mut self.copying] {
-                    store.begin().put(&[b'k', key], &value, i64::from(key % 3));
+                    store.begin().put(&name(key), &value, i64::from(key % 3));
                 }
             }
             Op::Delete(key) => {
                 for store in [&mut self.store, &mut self.copying] {
-                    store.begin().delete(&[b'k', key]);
+                    store.begin().delete(&name(key));
                 }
             }
             Op::Compact { back } => {
@@ -126,7 +150,8 @@ impl World {
             Op::KeepLive(keeps) => self.keeps_live = keeps,
             Op::Spilled => {
                 let Some(keyspace) = self.spilling.take() else { return };
-                let (mut file, mut packer) = (Vec::new(), Packer::new(true));
+                let (mut file, mut packer) =
+                    (Vec::new(), Packer::new(true).sharing_keys_with(keyspace.clone()));
                 for record in keyspace.hot_records() {
                     let start = file.len();
                     record.stored_value(&mut file);
@@ -139,6 +164,11 @@ impl World {
                 self.store.relocate_step(holder, visits, 0);
             }
             Op::Fill(keys) => (0..keys).for_each(|key| self.run(Op::Put { key, len: key.into() })),
+            Op::Overwrite(key, times) => (0..times).for_each(|len| self.run(Op::Put { key, len })),
+            Op::DeleteAll => assert_eq!(
+                self.store.begin().delete_range(&KeyRange::all()),
+                self.copying.begin().delete_range(&KeyRange::all())
+            ),
             Op::Restart { all } => {
                 let (file, _) = self.file(self.store.keyspace().clone(), all);
                 let loader =
@@ -163,9 +193,10 @@ impl World {
     }
 
     fn file(&mut self, keyspace: Keyspace, all: bool) -> (Bytes, Packer) {
+        let packer = Packer::new(all).sharing_keys_with(keyspace.clone());
         let view = View { keyspace, ..State::new(&permissive_config(&Metadata::default())).view() };
         let mut image = Image::new(view, &LogPosition::default());
-        let (mut file, mut packer) = (Vec::new(), Packer::new(all));
+        let (mut file, mut packer) = (Vec::new(), packer);
         while image.next_packed(10_000, &mut file, Some(&mut packer)) {}
         (self.map(file), packer)
     }
@@ -183,12 +214,13 @@ impl World {
         let pairs =
             |store: &Store| store.keyspace().range(&KeyRange::all(), 0).cloned().collect::<Vec<Record>>();
         records(&self.store) != records(&self.copying)
+            || past(&self.store) != past(&self.copying)
             || pairs(&self.store) != pairs(&self.copying)
             || self.store.keyspace().hash_kv(0) != self.copying.keyspace().hash_kv(0)
             || self.store.keyspace().compaction_hashes() != self.copying.keyspace().compaction_hashes()
             || self.store.keyspace().live_bytes()
                 != pairs(&self.store).iter().map(Record::stored_len).sum::<u64>()
-            || self.store.keyspace().index_bytes() != self.copying.keyspace().index_bytes()
+            || !self.store.keyspace().has_exact_footprint()
     }
 }
 

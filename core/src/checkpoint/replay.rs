@@ -3,7 +3,7 @@ use super::{Loaded, LogPosition, View, adopt::permissive_config};
 use crate::{
     raft::membership::{Membership, widened},
     state::{Event, State},
-    store::Change,
+    store::{Change, ColdRecords, Holder, Keyspace, Relocating},
     wal::LearnerLimit,
 };
 use alloc::{
@@ -38,6 +38,16 @@ impl Replay {
             self.state.store.compact_step(usize::MAX);
         }
         Ok(())
+    }
+
+    pub fn keyspace(&self) -> &Keyspace {
+        self.state.store.keyspace()
+    }
+
+    /// Replaces hot records by these.
+    pub fn relocate(&mut self, cold: ColdRecords) {
+        self.state.store.relocate(Holder::Spill, cold, Relocating { visits: 0, keeps_live: false });
+        self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);
     }
 
     pub fn view(&self) -> View {

@@ -126,12 +126,15 @@ fn is_txn_of_several(command: &Command, changes: &[Change]) -> bool {
 fn revoke(slice: &mut Slice<'_>, id: i64) -> Poll<Reply> {
     let visited = slice.deleted.get_or_insert(0);
     let lease = slice.leases.get(id).expect("the lease stays until its keys are deleted");
-    for key in lease.keys_from(*visited) {
-        if *slice.budget == 0 {
-            return Poll::Pending;
-        }
-        slice.write.delete(key);
-        (*visited, *slice.budget) = (*visited + 1, *slice.budget - 1);
+    let left = lease.keys().len() - *visited;
+    let keys = lease.keys_from(*visited).take(*slice.budget);
+    let pairs: Vec<_> = keys.filter_map(|key| slice.write.keyspace().get(key, 0).cloned()).collect();
+    slice.write.reserve(left);
+    slice.write.delete_pairs(&pairs);
+    let done = left.min(*slice.budget);
+    (*visited, *slice.budget) = (*visited + done, *slice.budget - done);
+    if done < left {
+        return Poll::Pending;
     }
     slice.leases.revoke(id);
     Poll::Ready(Reply::LeaseRevoke(LeaseRevokeResponse { header: header(slice.write.revision()) }))

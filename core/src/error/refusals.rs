@@ -62,6 +62,8 @@ impl ClientError {
         DowngradeInProcess,
         NoInflightDowngrade,
         NoMemory,
+        MemoryBusy,
+        DiskBusy,
         // These have a code that leaves the outcome open, but a member answers with them only before it proposes.
         MemberNotEnoughStarted,
         NoPasswordUser,

@@ -5,13 +5,11 @@ use super::{
 };
 use crate::{KeyRange, deferred::Read, store::Keyspace};
 use detcd_proto::etcdserverpb::{
-    DeleteRangeRequest, RangeRequest, TxnRequest, range_request::SortTarget, request_op::Request,
+    DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, range_request::SortTarget, request_op::Request,
 };
 
 /// A pair of a response as a message, beside its bytes.
 const PAIR: u64 = 160;
-/// A deleted key beside its bytes: the tombstone, its entries in the trees, and the event.
-const TOMBSTONE: u64 = 300;
 
 /// The records that a range is expected to visit. O(log n). Too low only for a page of a past revision with many
 /// versions between its pairs.
@@ -86,14 +84,18 @@ pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> 
     total.min(longest.saturating_mul(limit as u64)) + (2 * sorted * size_of::<Entry<'_>>()) as u64
 }
 
-/// Like [`of_range`], for a delete.
+/// Like [`of_range`], for the previous pairs of a delete. Its tombstones were paid for when the keys were admitted.
 pub fn of_delete(keyspace: &Keyspace, request: &DeleteRangeRequest, samples: usize) -> u64 {
-    let interval = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let key = keyspace.range(&interval, 0).next().map_or(0, |first| first.key().len() as u64);
-    let tombstones = keyspace.count(&interval, 0) as u64 * (TOMBSTONE + key);
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
     let read = RangeRequest { key, range_end, count_only: !request.prev_kv, ..RangeRequest::default() };
-    tombstones + of_range(keyspace, &read, samples)
+    of_range(keyspace, &read, samples)
+}
+
+/// The stored value that a put copies: into its record, or into its response.
+pub fn of_put(keyspace: &Keyspace, request: &PutRequest) -> u64 {
+    let copies = u64::from(request.ignore_value) + u64::from(request.prev_kv);
+    let stored = if copies > 0 { keyspace.get(&request.key, 0) } else { None };
+    copies * stored.map_or(0, |stored| stored.value_len() as u64)
 }
 
 /// Like [`of_range`], for the dearer branch. The operations share the samples; each gets at least one.
@@ -104,7 +106,8 @@ pub fn of_txn(keyspace: &Keyspace, request: &TxnRequest, samples: usize) -> u64 
             Some(Request::RequestRange(range)) => of_range(keyspace, range, samples),
             Some(Request::RequestDeleteRange(delete)) => of_delete(keyspace, delete, samples),
             Some(Request::RequestTxn(txn)) => of_txn(keyspace, txn, samples),
-            Some(Request::RequestPut(_)) | None => 0,
+            Some(Request::RequestPut(put)) => of_put(keyspace, put),
+            None => 0,
         });
         costs.sum()
     });

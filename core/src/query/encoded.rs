@@ -116,8 +116,12 @@ impl EncodedRange {
 
     /// The length of the encoding after the header.
     pub fn encoded_len(&self) -> usize {
-        let unread = self.unread.as_ref().map_or(0, |unread| unread.len);
-        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len() + unread
+        self.held_len() + self.unread.as_ref().map_or(0, |unread| unread.len)
+    }
+
+    /// The part of it that is in memory.
+    pub fn held_len(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len()
     }
 
     /// The encoding after the header: the chunks that are ready, and the rest.

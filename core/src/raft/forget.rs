@@ -22,6 +22,24 @@ impl Raft {
         self.forget_surplus(bytes, 0, Progress::is_heard);
     }
 
+    /// Like [`Raft::forget_replicated`], but keeps nothing for any member, not even behind a snapshot under way.
+    pub fn forget_beyond(&mut self, bytes: u64) {
+        self.log.forget_upto(self.log.last_surplus(bytes).min(self.applying).min(self.durability.durable()));
+    }
+
+    /// The cost of the entries in memory, in bytes.
+    pub fn log_bytes(&self) -> u64 {
+        self.log.cost_between(0, self.log.last_index())
+    }
+
+    /// The cost of the entries that cannot be dropped yet, and that need no further entry to get there. A follower's
+    /// uncommitted entries may need one.
+    pub fn pending_bytes(&self) -> u64 {
+        let (last, durable) = (self.log.last_index(), self.durability.durable());
+        let awaited = if self.is_leader() { durable } else { self.commit.min(durable) };
+        self.log.cost_between(self.applying, awaited) + self.log.cost_between(durable, last)
+    }
+
     fn forget_surplus(&mut self, bytes: u64, entries: u64, is_awaited: impl Fn(&Progress) -> bool) {
         let surplus = self.log.last_surplus(bytes);
         if surplus <= self.log.base_index() {

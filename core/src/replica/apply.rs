@@ -21,7 +21,9 @@ const ENTRY_BYTES_PER_VISIT: usize = 128;
 impl Replica {
     /// Applies committed entries, as far as one turn may. Returns whether the limit on visits has ended that.
     pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) -> bool {
-        let is_whole = self.is_replaying || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
+        // Under a memory limit, a replay compacts and spills between slices, as the process before it did.
+        let is_whole = self.is_replaying && self.config.memory.is_none()
+            || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
         let mut budget =
             Budget::new(if is_whole { usize::MAX } else { self.config.limits.apply_slice_records });
         let mut bytes_left = self.config.max_apply_bytes;
@@ -40,7 +42,7 @@ impl Replica {
                     self.state.fetch_keys(entries.as_slice());
                 }
                 let Some(mut entry) = entries.next() else { break };
-                if self.is_replaying && self.config.memory.is_some() {
+                if self.is_replaying {
                     own_data(&mut entry);
                 }
                 bytes_left = bytes_left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));

@@ -97,12 +97,7 @@ impl Origin {
             None => (State::new(config), LogPosition::default(), StorageVersion::default()),
         };
         state.members.remember_limits(log.learner_limits);
-        let (base, mut entries) =
-            behind((log_position.index, log_position.term), led_from, config, log.entries);
-        // Under a memory limit, each entry is copied when it is applied, and most are dropped then.
-        if config.memory.is_none() {
-            entries.iter_mut().for_each(own_data);
-        }
+        let (base, entries) = behind((log_position.index, log_position.term), led_from, config, log.entries);
         let behind = entries.iter().filter(|entry| entry.index > log_position.index);
         let read_back = behind.map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64)).sum();
         let mut origin = Origin {
@@ -196,7 +191,7 @@ impl Replica {
             checkpoints: origin.checkpoints,
             install: Install::default(),
             space: Space::new(now),
-            memory: Memory::default(),
+            memory: Memory { is_governed: true, ..Memory::default() },
             compactor: Compactor::new(None, now, 0),
             is_founding: origin.is_founding,
             proposals: Proposals::default(),
@@ -255,7 +250,8 @@ impl Replica {
             self.apply_committed(now, effects);
             self.count_written();
             // There are no watchers yet.
-            self.changes.clear();
+            self.changes = Vec::new();
+            self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
             if let Some(budget) = self.config.memory {
                 // The records that the last process had removed may not fit beside the others.
                 while !self.state.store.compact_step(self.config.compaction_batch) {}
@@ -265,9 +261,7 @@ impl Replica {
                 }
             }
         }
-        if self.config.memory.is_some() {
-            self.raft.edit_entries(own_data);
-        }
+        self.raft.edit_entries(own_data);
         self.end_replay(now);
         None
     }

@@ -2,7 +2,8 @@
 //!
 //! There is one at a time: the state is frozen as a view, written and made durable by the driver, and then marked in
 //! the log. Only the mark makes a checkpoint count. The newest two are kept, with the log from the older one on: if
-//! the newest cannot be read, the other one and the log make the same state.
+//! the newest cannot be read, the other one and the log make the same state. The governor gives up the older one when
+//! the disk needs the room.
 use super::{Replica, storage::StorageVersion};
 use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition, store::Holder};
 use alloc::{boxed::Box, vec::Vec};
@@ -31,6 +32,8 @@ pub struct Checkpoints {
     /// Files to remove at the next settling.
     to_forget: Option<Forgettable>,
     pub storage: StorageVersion,
+    /// See [`Pressure::lacks_checkpoint_room`](crate::Pressure::lacks_checkpoint_room).
+    pub lacks_room: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -88,6 +91,7 @@ impl Checkpoints {
             is_newest_lost: false,
             to_forget: None,
             storage: StorageVersion::default(),
+            lacks_room: false,
         }
     }
 
@@ -133,12 +137,25 @@ impl Checkpoints {
         matches!(self.phase, Phase::Idle)
     }
 
+    pub fn is_under_way(&self) -> bool {
+        !matches!(self.phase, Phase::Idle | Phase::Resting { .. })
+    }
+
+    /// Gives up all that a start from the newest checkpoint does not need.
+    pub fn drop_older(&mut self) {
+        let newest = self.newest();
+        if newest > 0 && !self.is_newest_lost {
+            self.kept = Vec::from([newest]);
+            self.to_forget = Some(Forgettable { checkpoints_below: newest, log_upto: newest });
+        }
+    }
+
     pub fn is_writing(&self) -> bool {
         matches!(self.phase, Phase::Writing { .. })
     }
 
     /// The index of the newest checkpoint; 0 if there is none.
-    fn newest(&self) -> u64 {
+    pub fn newest(&self) -> u64 {
         self.kept.last().copied().unwrap_or(0)
     }
 
@@ -169,7 +186,10 @@ impl Replica {
         let is_lost = self.checkpoints.is_newest_lost;
         let may = (self.applied > newest || is_lost) && !self.install.is_restoring();
         let is_too_new = self.checkpoints.storage.above_cluster().is_some();
-        if !may || !(is_due || is_lost || is_too_new || self.raft.lacks_snapshot()) {
+        if !may
+            || self.checkpoints.lacks_room
+            || !(is_due || is_lost || is_too_new || self.raft.lacks_snapshot())
+        {
             return;
         }
         let mut view = self.view();
@@ -213,7 +233,7 @@ impl Replica {
     /// `None` while no checkpoint can begin.
     pub(super) fn checkpoint_backlog(&self) -> Option<CheckpointBacklog> {
         let may = self.checkpoints.is_idle() && !self.install.is_restoring() && !self.is_founding;
-        may.then(|| self.since_checkpoint())
+        (may && !self.checkpoints.lacks_room).then(|| self.since_checkpoint())
     }
 
     /// The applied state and its place in the log, for a member that stops. `None` if there is no consistent state.
@@ -315,7 +335,7 @@ impl Replica {
 
 crate::saved::saved!(struct Checkpoints {
     phase, kept, bytes, taken_at, read_back, failures, is_newest_lost, to_forget, storage
-});
+} since 6 { lacks_room });
 crate::saved::saved!(enum Phase {
     0 Idle {}
     1 Resting { until: until }

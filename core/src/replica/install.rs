@@ -14,6 +14,9 @@ use crate::{
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, SnapshotMetadata};
 
+/// The reason with which a member exits in place of being OOM-killed.
+pub const RESTART_FOR_SNAPSHOT: &str = "the leader's snapshot is saved, but does not fit into the memory limit beside the present state; start this member again, and it continues from the snapshot";
+
 #[derive(Clone, Debug, Default)]
 pub struct Install {
     phase: Phase,
@@ -29,12 +32,14 @@ enum Phase {
     Staging { draft: u64, from: MemberId, snapshot: Box<SnapshotMetadata> },
     /// The snapshot has replaced the log in memory, and not on the disk yet.
     Restoring(Box<Restored>),
+    /// Like `Restoring`, but only a restart can load the state.
+    Restarting,
 }
 
 impl Install {
     /// The log was replaced, and the state has not followed yet.
     pub fn is_restoring(&self) -> bool {
-        matches!(self.phase, Phase::Restoring(_))
+        matches!(self.phase, Phase::Restoring(_) | Phase::Restarting)
     }
 }
 
@@ -68,19 +73,32 @@ impl Replica {
 
     /// The draft is a durable checkpoint now, or was unusable (`None`).
     pub(super) fn checkpoint_staged(&mut self, now: Moment, draft: u64, restored: Option<Box<Restored>>) {
+        self.stage(now, draft, restored.as_ref().map(|restored| restored.view.keyspace.revision()), restored);
+    }
+
+    /// `revision`: that of a usable draft. `restored`: its state, if that fits into memory.
+    pub(super) fn stage(
+        &mut self,
+        now: Moment,
+        draft: u64,
+        revision: Option<i64>,
+        restored: Option<Box<Restored>>,
+    ) {
         let phase = core::mem::take(&mut self.install.phase);
         let Phase::Staging { draft: asked, from, snapshot } = phase else {
             panic!("only a checkpoint that was wanted can be staged")
         };
         assert_eq!(draft, asked, "the checkpoint that was wanted is staged");
-        let Some(restored) = restored else { return };
-        assert_eq!(restored.log_position.index, snapshot.index, "what was staged is what was wanted");
-        if restored.view.keyspace.revision() < self.state.store.keyspace().revision() {
+        let Some(revision) = revision else { return };
+        if let Some(restored) = &restored {
+            assert_eq!(restored.log_position.index, snapshot.index, "what was staged is what was wanted");
+        }
+        if revision < self.state.store.keyspace().revision() {
             let reason = "it sends a snapshot with an older revision";
             return self.notes.push(Note::MessageRefused { from, reason });
         }
         if self.raft.restore(now, &snapshot) {
-            self.install.phase = Phase::Restoring(restored);
+            self.install.phase = restored.map_or(Phase::Restarting, Phase::Restoring);
         }
     }
 
@@ -96,6 +114,10 @@ impl Replica {
     pub(super) fn replace_state(&mut self, effects: &mut Effects) {
         self.install.effects.drain(..).for_each(|effect| effects.push(effect));
         let Some(index) = self.raft.take_restored() else { return };
+        if matches!(self.install.phase, Phase::Restarting) {
+            self.is_halted = true;
+            return effects.push(Effect::Halt { why: RESTART_FOR_SNAPSHOT.into() });
+        }
         let Phase::Restoring(restored) = core::mem::take(&mut self.install.phase) else {
             panic!("the log begins anew behind what was staged")
         };
@@ -133,6 +155,7 @@ crate::saved::saved!(enum Phase {
     0 Idle {}
     1 Staging { draft: draft, from: from, snapshot: snapshot }
     2 Restoring { 0: restored }
+    3 Restarting {}
 });
 
 impl Saved for Install {

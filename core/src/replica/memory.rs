@@ -1,10 +1,10 @@
-//! Keeping within the memory: moving values to files, and raising NOSPACE before the system ends the process.
+//! Moves values from the heap to files.
 //!
 //! Values become cold with the checkpoint that holds them. Those written since then can be a third of the data, so they
 //! move to a spill file when the pacer says so.
 use super::Replica;
 use crate::{
-    Effect, Effects, Moment, Note, SeededBug,
+    Effect, Effects, Moment,
     store::{ColdRecords, Holder, Keyspace, Relocating, Written},
 };
 use alloc::boxed::Box;
@@ -23,8 +23,18 @@ pub struct Memory {
     pub spill: Spill,
     /// Spill files since the last checkpoint was taken.
     pub spills: u32,
+    /// The size of the spill files that are in use, and the part of it that the checkpoint under way replaces.
+    pub spilled: u64,
+    pub spilled_before: u64,
     /// The process is close to its limit, whatever it uses the memory for.
     pub is_tight: bool,
+    /// No spill file has succeeded since one failed.
+    pub has_failed: bool,
+    /// False only in the replay of a recording before layout 6.
+    pub is_governed: bool,
+    /// Of the last [`Pressure`](crate::Pressure).
+    pub lacks_room: bool,
+    pub log_bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +49,7 @@ pub enum Spill {
 
 impl Memory {
     pub fn checkpoint_taken(&mut self) {
-        (self.since_checkpoint, self.spills) = (0, 0);
+        (self.since_checkpoint, self.spills, self.spilled_before) = (0, 0, self.spilled);
     }
 
     /// A leader's snapshot has replaced the state.
@@ -47,7 +57,8 @@ impl Memory {
         if let Spill::Writing { is_outdated, .. } = &mut self.spill {
             *is_outdated = true;
         }
-        *self = Memory { spill: self.spill, is_tight: self.is_tight, ..Memory::default() };
+        (self.hot, self.since_checkpoint, self.spills) = (0, 0, 0);
+        (self.spilled, self.spilled_before) = (0, 0);
     }
 
     pub fn due(&self) -> Option<Moment> {
@@ -78,6 +89,7 @@ impl Replica {
         if self.config.has_small_values_cold(bytes) {
             self.memory.hot = self.memory.hot.min(self.memory.since_checkpoint);
         }
+        self.memory.spilled -= core::mem::take(&mut self.memory.spilled_before);
         self.relocate(Holder::Checkpoint, cold);
     }
 
@@ -131,10 +143,12 @@ impl Replica {
         let Spill::Writing { bytes, is_outdated } = core::mem::take(&mut self.memory.spill) else {
             panic!("only a spill that was asked for can end")
         };
+        self.memory.has_failed = cold.is_none() && self.memory.is_governed;
         match cold {
             _ if is_outdated => {}
             Some(cold) => {
                 self.memory.spills += 1;
+                self.memory.spilled += if self.memory.is_governed { bytes } else { 0 };
                 self.relocate(Holder::Spill, cold);
             }
             None => {
@@ -151,33 +165,18 @@ impl Replica {
 
     pub(super) fn memory_tight(&mut self, now: Moment, is_tight: bool) {
         self.memory.is_tight = is_tight;
-        if is_tight {
-            self.raise_no_space(now);
-        }
+        self.old_memory_tight(now);
     }
 
-    /// Raises NOSPACE if a write of this turn has found the memory full.
-    pub(super) fn check_memory(&mut self, now: Moment, written: Written) {
-        let Some(budget) = self.config.memory else { return };
-        if written.puts == 0 {
-            return;
-        }
-        let is_index_full = budget.is_index_full(self.keyspace());
-        let is_raised = (is_index_full || self.memory.is_tight) && self.raise_no_space(now);
-        if is_raised && is_index_full {
-            self.notes.push(Note::IndexFull { used: self.keyspace().index_bytes(), limit: budget.limit });
-        }
-    }
-
-    /// Whether the memory allows to clear an alarm.
-    pub(super) fn memory_has_room(&self) -> bool {
-        let stays = self.config.bugs.has(SeededBug::MemoryAlarmStays);
-        !self.memory.is_tight
-            && self.config.memory.is_none_or(|budget| !stays && budget.index_has_room(self.keyspace()))
+    /// Whether the memory and the disk allow to clear an alarm.
+    pub(super) fn has_room_to_grow(&self) -> bool {
+        !self.memory.lacks_room && self.old_memory_has_room()
     }
 }
 
-crate::saved::saved!(struct Memory { hot, since_checkpoint, spill, spills, is_tight });
+crate::saved::saved!(struct Memory { hot, since_checkpoint, spill, spills, is_tight } since 6 {
+    spilled, spilled_before, has_failed, is_governed, lacks_room, log_bytes
+});
 crate::saved::saved!(enum Spill {
     0 Idle {}
     1 Writing { bytes: bytes, is_outdated: is_outdated }

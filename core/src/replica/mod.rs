@@ -13,8 +13,9 @@
 //! | quota warnings and clearing NOSPACE | `space`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
 //! | removing compacted records | `upkeep`; when and how much: `crate::pacer` |
-//! | replaying recordings of layouts 1 to 4 | `old_pacer` |
-//! | moving values to files, NOSPACE for lack of memory | `memory` |
+//! | replaying recordings of earlier layouts | `old_pacer`, `old_alarms` |
+//! | moving values to files | `memory` |
+//! | lack of memory or disk space | `pressure`; the decisions: the driver's `governor` |
 //! | writing checkpoints and shortening the log | `checkpoints`, `persist` |
 //! | taking over a leader's snapshot | `install` |
 //! | starting, `--force-new-cluster` | `boot`, `force` |
@@ -31,8 +32,10 @@ mod install;
 mod lease;
 mod members;
 mod memory;
+mod old_alarms;
 mod old_pacer;
 mod persist;
+mod pressure;
 mod proposals;
 mod propose;
 mod publish;
@@ -63,10 +66,12 @@ use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
 use ids::Ids;
 use install::Install;
+pub use install::RESTART_FOR_SNAPSHOT;
 use memory::Memory;
 use old_pacer::OldPacer;
 pub(crate) use old_pacer::limits_of_layout;
 use persist::{Persist, Purpose};
+pub use pressure::Demand;
 use proposals::Proposals;
 use publish::Publish;
 use reads::Reads;
@@ -231,7 +236,11 @@ impl Replica {
                 self.checkpoint_arrived(now, from, message, draft);
             }
             Input::CheckpointStaged { draft, restored } => self.checkpoint_staged(now, draft, restored),
-            Input::Pace(pace) => self.pace = pace,
+            Input::CheckpointTooLarge { draft, revision } => self.stage(now, draft, Some(revision), None),
+            Input::Pace(pace) => {
+                self.pace = Pace { checkpoint: pace.checkpoint || self.pace.checkpoint, ..pace }
+            }
+            Input::Pressure(pressure) => self.apply_pressure(now, pressure),
         }
     }
 

@@ -86,7 +86,7 @@ impl OldPacer {
         let (hot, since_checkpoint) = (from.since(3)?, from.since(3)?);
         let (spill, spills) = (from.since(3)?, from.since(3)?);
         (self.hot_growth, self.hot) = (from.since(3)?, hot);
-        Ok(Memory { hot, since_checkpoint, spill, spills, is_tight: from.since(3)? })
+        Ok(Memory { hot, since_checkpoint, spill, spills, is_tight: from.since(3)?, ..Memory::default() })
     }
 }
 

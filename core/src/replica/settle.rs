@@ -45,7 +45,7 @@ impl Replica {
         }
         let written = self.count_written();
         self.continue_upkeep(now, written);
-        self.check_memory(now, written);
+        self.old_check_memory(now, written);
         self.check_space(now);
     }
 
@@ -58,6 +58,9 @@ impl Replica {
         self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
         if let Some(budget) = self.config.memory {
             self.raft.forget_for_silent(budget.log);
+        }
+        if let Some(bytes) = self.memory.log_bytes {
+            self.raft.forget_beyond(bytes);
         }
         self.spill_if_due(now, effects);
     }

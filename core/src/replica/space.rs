@@ -51,7 +51,7 @@ impl Replica {
         };
         let leads = self.raft.is_leader();
         // A new leader has not heard the other members yet, and must not take them for dead.
-        if !has_room || !self.memory_has_room() || leads && !self.space.led {
+        if !has_room || !self.has_room_to_grow() || leads && !self.space.led {
             self.space.tight = now;
         }
         self.space.led = leads;
@@ -87,7 +87,7 @@ impl Replica {
         let may = self.config.auto_disarm
             && self.state.alarms.any(AlarmType::Nospace)
             && quota::has_room(used, self.config.quota_backend_bytes)
-            && self.memory_has_room()
+            && self.has_room_to_grow()
             && self.own_alarms().next().is_some();
         may.then(|| self.space.tight + self.config.election_timeout.times(CALM_TIMEOUTS))
     }

@@ -43,6 +43,7 @@ impl Replica {
         } else {
             let visits = self.pace.compaction_visits;
             self.compact(visits, visits);
+            self.is_dirty |= visits > 0 && self.pace.publishes_relocation;
             self.continue_relocation(self.pace.relocation_visits, written, self.pace.publishes_relocation);
         }
         self.reply_to_compactions();

@@ -1,7 +1,7 @@
 //! The inputs of a turn.
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
-    Input, MemberChange, Order, Pace, Shipment,
+    Input, MemberChange, Order, Pace, Pressure, Shipment,
     store::ColdRecords,
     view::{Restored, View},
 };
@@ -22,6 +22,9 @@ saved!(enum MemberChange {
     3 Promote { 0: id }
 });
 saved!(struct Pace { compaction_visits, relocation_visits, publishes_relocation, checkpoint, spill });
+saved!(struct Pressure {
+    lacks_room, lacks_checkpoint_room, log_bytes, raises_alarm, transfers_leadership, checkpoint, drops_older, cuts_segment
+});
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct Restored { view, log_position, bytes });
 
@@ -127,6 +130,15 @@ impl Saved for Input {
                 kind(18);
                 is_tight.save(to);
             }
+            Input::Pressure(pressure) => {
+                kind(20);
+                pressure.save(to);
+            }
+            Input::CheckpointTooLarge { draft, revision } => {
+                kind(21);
+                draft.save(to);
+                revision.save(to);
+            }
             Input::Pace(pace) => {
                 kind(19);
                 pace.save(to);
@@ -178,6 +190,8 @@ impl Saved for Input {
             17 => Input::Spilled { cold: load_cold(from)? },
             18 => Input::MemoryTight { is_tight: Saved::load(from)? },
             19 => Input::Pace(Saved::load(from)?),
+            20 => Input::Pressure(Saved::load(from)?),
+            21 => Input::CheckpointTooLarge { draft: Saved::load(from)?, revision: Saved::load(from)? },
             _ => return Err(Damaged),
         })
     }

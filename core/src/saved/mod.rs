@@ -27,7 +27,7 @@ use hidden::Schema;
 ///
 /// Recordings of every released layout are replayed. So a field that is added names the layout that it came with, and has
 /// its default in older ones. That default must keep the decisions of the version that recorded.
-pub const LAYOUT: u32 = 5;
+pub const LAYOUT: u32 = 6;
 
 /// A type that is saved as a part of the core's state.
 pub trait Saved: Sized {

@@ -33,7 +33,8 @@ saved!(struct Config {
     max_apply_bytes, watch_progress_interval, watch_slice_changes, watch_replies_max, watch_fragment_bytes,
     initial_corrupt_check, corrupt_check_interval, compact_hash_check_interval, downgrade_check_interval,
     compaction_batch, compaction_pause, relocation_batch, slow_apply, limits, bugs
-} since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads });
+} since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads }
+since 6 { disk });
 
 /// Limits are saved by name and in full, so that a new limit, a new default or a removed limit changes no layout.
 impl Saved for Limits {

@@ -2,6 +2,7 @@
 use super::{
     Keyspace, Record,
     order::{At, ByKey, ByRevision},
+    tree::Key as _,
 };
 use crate::{KeyRange, key::End};
 
@@ -13,15 +14,27 @@ impl Keyspace {
         changes.map(|(change, ())| &change.0)
     }
 
-    /// The stored changes of `range` by key, then by revision. Those of the first key begin at revision `from`.
-    pub fn versions_from(&self, range: &KeyRange, from: i64) -> impl ExactSizeIterator<Item = &Record> {
+    /// The number of history entries to visit, and the stored changes of `range` from revision `from` on: by key, then by
+    /// revision.
+    pub fn versions_from<'a>(
+        &'a self,
+        range: &KeyRange,
+        from: i64,
+    ) -> (usize, impl Iterator<Item = &'a Record> + use<'a>) {
         let within = |version: &ByKey| match &range.end {
-            End::Single => version.0.key() <= &range.start[..],
+            End::Single => version.bytes() <= &range.start[..],
             End::Open => true,
-            End::Before(end) => version.0.key() < &end[..],
+            End::Before(end) => version.bytes() < &end[..],
         };
-        let versions = self.history.range(At { key: &range.start, revision: (from, i64::MIN) }, within);
-        versions.map(|(version, _)| &version.0)
+        let start = At { key: &range.start, revision: (from, i64::MIN) };
+        let entries = self.history.range(start, within);
+        // A run that begins before `from` can reach beyond it.
+        let begun = self.entry_at(start).filter(|entry| within(entry));
+        let records = move |entry: &'a ByKey| {
+            let wanted = entry.revisions().filter(move |(main, _)| *main >= from);
+            wanted.filter_map(|revision| entry.record().or_else(|| self.change_at(revision)))
+        };
+        (entries.len(), begun.into_iter().chain(entries.map(|(entry, _)| entry)).flat_map(records))
     }
 
     /// Whether [`Keyspace::changes`] includes this stored change: a compaction may not have removed it yet.

@@ -3,17 +3,16 @@
 //! A block holds records in the order of their revisions, as the file does. The next file gets new blocks, which share
 //! the heads of the old ones. So a million records move without an allocation each, and never are in memory twice.
 use super::{
-    Record,
-    head::{self, Head, Meta, RowFacts},
+    Keyspace, Record,
+    head::{HEADS, Heads, HeadsBuilder, Meta, RowFacts, SharedKey},
     record::LARGE,
+    shared_keys::SharedKeys,
 };
 use crate::{SeededBug, SeededBugs, crc32c};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, mem};
 
-/// The records of a full block. With fewer, the block's own memory counts; with more, a few survivors keep more heads.
-const RECORDS: usize = 128;
 /// A row of this length has so many pages that the system should read ahead.
 const LONG_ROW: usize = 16 << 10;
 /// The place of a record that the file does not have.
@@ -35,31 +34,27 @@ impl From<Bytes> for MappedFile {
 }
 
 pub(super) struct Block {
-    pub heads: Arc<[u8]>,
+    pub heads: Heads,
     file: Arc<MappedFile>,
     /// The offset in the file from which `places` count.
     base: usize,
     /// The offset of each record's row, or [`ABSENT`].
     places: Box<[u32]>,
-    /// The offset of each record's head.
-    starts: Arc<[u32]>,
     /// The revision of the first record that is not absent.
     first: (i64, i64),
-    /// The main revision of the first head, if each head has the next one. That is usual until a compaction.
-    dense_from: Option<i64>,
     /// For seeded bugs: rows are not verified.
     pub is_trusted: bool,
 }
 
 impl Block {
     #[inline]
-    pub fn row(&self, nth: u16, len: usize, in_order: bool) -> &[u8] {
+    pub fn row(&self, nth: u8, len: usize, in_order: bool) -> &[u8] {
         let file = if in_order || len >= LONG_ROW { &self.file.in_order } else { &self.file.at_random };
         &file[self.base + self.place(nth) as usize..][..len]
     }
 
     #[inline]
-    pub fn place(&self, nth: u16) -> u32 {
+    pub fn place(&self, nth: u8) -> u32 {
         self.places[usize::from(nth)]
     }
 
@@ -68,24 +63,23 @@ impl Block {
         if is_random { &self.file.at_random } else { &self.file.in_order }.slice_ref(value)
     }
 
-    fn head(&self, nth: usize) -> &[u8] {
-        let end = self.starts.get(nth + 1).map_or(self.heads.len(), |end| *end as usize);
-        &self.heads[self.starts[nth] as usize..end]
-    }
-
-    fn revision_at(&self, start: u32) -> (i64, i64) {
-        Head::of(&self.heads[start as usize..]).revision()
+    fn revision_at(&self, start: u16) -> (i64, i64) {
+        self.heads.at(start).revision()
     }
 
     fn record(self: &Arc<Block>, nth: usize) -> Option<Record> {
-        (self.places[nth] != ABSENT).then(|| Record::cold(self.clone(), self.starts[nth], nth as u16))
+        (self.places[nth] != ABSENT).then(|| Record::cold(self.clone(), self.heads.starts()[nth], nth as u8))
     }
 
     fn find(self: &Arc<Block>, revision: (i64, i64)) -> Option<Record> {
-        if let (Some(from), (main, 0)) = (self.dense_from, revision) {
-            return self.record(usize::try_from(main - from).ok().filter(|nth| *nth < self.starts.len())?);
+        if let (true, (main, 0)) = (self.heads.is_dense, revision) {
+            return self.record(
+                usize::try_from(main - self.heads.base).ok().filter(|nth| *nth < self.places.len())?,
+            );
         }
-        self.record(self.starts.binary_search_by_key(&revision, |start| self.revision_at(*start)).ok()?)
+        self.record(
+            self.heads.starts().binary_search_by_key(&revision, |start| self.revision_at(*start)).ok()?,
+        )
     }
 }
 
@@ -98,12 +92,15 @@ pub struct Packer {
     /// They have no file yet.
     blocks: Vec<Block>,
     no_file: Arc<MappedFile>,
-    /// The block that is being filled: heads, and for each the start of its head and the offset of its row.
-    heads: Vec<u8>,
-    open: Vec<(u32, u64)>,
+    /// The block that is being filled: heads, and the offset of each row.
+    heads: HeadsBuilder,
+    open: Vec<u64>,
+    pub(super) keys: SharedKeys,
+    /// The keyspace of the records, in which earlier revisions of their keys are found.
+    keyspace: Option<Keyspace>,
     /// Cold records that follow each other in one old block, with their numbers there and their new offsets.
     old: Option<Arc<Block>>,
-    run: Vec<(u16, u64)>,
+    run: Vec<(u8, u64)>,
     records: usize,
 }
 
@@ -119,6 +116,11 @@ impl Packer {
         Packer { takes_all, ..Packer::default() }
     }
 
+    /// Lets the records share their keys with earlier revisions in this keyspace.
+    pub fn sharing_keys_with(self, keyspace: Keyspace) -> Packer {
+        Packer { keyspace: Some(keyspace), ..self }
+    }
+
     pub fn with_bugs(self, bugs: SeededBugs) -> Packer {
         Packer { bugs, ..self }
     }
@@ -130,7 +132,7 @@ impl Packer {
     /// The file has this row of the record at this offset.
     pub fn add(&mut self, record: &Record, row: &[u8], offset: u64) {
         if let Some((block, _, nth)) = record.in_block() {
-            if self.old.as_ref().is_none_or(|old| !Arc::ptr_eq(&old.heads, &block.heads)) {
+            if self.old.as_ref().is_none_or(|old| !old.heads.is_clone_of(&block.heads)) {
                 self.end_run();
                 self.old = Some(block.clone());
             }
@@ -141,36 +143,38 @@ impl Packer {
         let (key, meta, value_len) = record.parts();
         if self.takes(value_len) {
             self.end_run();
-            self.add_parts(meta, key, value_len, row, offset);
+            let shared = self.keyspace.as_ref().and_then(|keyspace| self.keys.of_record(record, keyspace));
+            self.add_parts(meta, (key, shared), value_len, row, offset);
         }
     }
 
-    pub(super) fn add_parts(&mut self, meta: Meta, key: &[u8], value_len: usize, row: &[u8], offset: u64) {
+    pub(super) fn add_parts(
+        &mut self,
+        meta: Meta,
+        (key, shared): (&[u8], Option<SharedKey>),
+        value_len: usize,
+        row: &[u8],
+        offset: u64,
+    ) {
         self.begin_head(offset);
-        let facts = RowFacts { sum: crc32c::of(row), len: row.len(), value_len };
-        head::write_cold(meta, key, facts, &mut self.heads);
+        self.heads.push(meta, key, shared, RowFacts { sum: crc32c::of(row), len: row.len(), value_len });
         self.records += 1;
     }
 
     fn begin_head(&mut self, offset: u64) {
         // The pages of a file that etcd wrote are in any order.
-        let is_near =
-            self.open.first().is_none_or(|(_, first)| offset.abs_diff(*first) < u64::from(ABSENT / 2));
-        if self.open.len() == RECORDS || !is_near || u32::try_from(self.heads.len()).is_err() {
+        let is_near = self.open.first().is_none_or(|first| offset.abs_diff(*first) < u64::from(ABSENT / 2));
+        if self.heads.is_full() || !is_near {
             self.close();
         }
-        self.open.push((self.heads.len() as u32, offset));
+        self.open.push(offset);
     }
 
     fn close(&mut self) {
-        let Some(base) = self.open.iter().map(|(_, offset)| *offset).min() else { return };
-        let starts: Arc<[u32]> = self.open.iter().map(|(start, _)| *start).collect();
-        let places = self.open.drain(..).map(|(_, offset)| (offset - base) as u32).collect();
-        let revision = |start: &u32| Head::of(&self.heads[*start as usize..]).revision();
-        let from = revision(&starts[0]).0;
-        let is_dense = starts.iter().zip(from..).all(|(start, main)| revision(start) == (main, 0));
-        self.push(self.heads[..].into(), starts, is_dense.then_some(from), base, places);
-        self.heads.clear();
+        let Some(base) = self.open.iter().copied().min() else { return };
+        let places = self.open.drain(..).map(|offset| (offset - base) as u32).collect();
+        let heads = self.heads.take();
+        self.push(heads, base, places);
     }
 
     /// Shares the heads of the old block if most of them are still needed, else copies those.
@@ -179,9 +183,14 @@ impl Packer {
         let mut run = mem::take(&mut self.run);
         let (first, base) = run[0];
         let is_near = run.last().is_some_and(|(_, last)| last - base < u64::from(ABSENT));
-        if is_near && run.len() * 4 >= old.starts.len() * 3 && run.len() >= RECORDS / 8 {
+        let starts = old.heads.starts();
+        let end = |nth: usize| starts.get(nth + 1).map_or(old.heads.bytes.len(), |end| usize::from(*end));
+        let needed: usize =
+            run.iter().map(|(nth, _)| usize::from(*nth)).map(|nth| end(nth) - usize::from(starts[nth])).sum();
+        let is_large = run.len() >= HEADS / 8 || needed >= LONG_ROW;
+        if is_near && is_large && needed * 8 >= old.heads.bytes.len() * 7 {
             self.close();
-            let mut places = alloc::vec![ABSENT; old.starts.len()];
+            let mut places = alloc::vec![ABSENT; starts.len()];
             for (nth, offset) in run.drain(..) {
                 places[usize::from(nth)] = (offset - base) as u32;
                 if self.bugs.has(SeededBug::ColdPlacesKept) {
@@ -189,29 +198,25 @@ impl Packer {
                     places[usize::from(nth)] = kept.min(places[usize::from(nth)]);
                 }
             }
-            self.push(old.heads.clone(), old.starts.clone(), old.dense_from, base, places.into());
+            self.push(old.heads.clone(), base, places.into());
         }
         for (nth, offset) in run.drain(..) {
             self.begin_head(offset);
-            self.heads.extend_from_slice(old.head(nth.into()));
+            let start = starts[usize::from(nth)];
+            let head = old.heads.at(start);
+            let (meta, row) = head.decode();
+            self.heads.push(meta, head.key, old.heads.shared_key(start).cloned(), row);
         }
         self.run = run;
     }
 
-    fn push(
-        &mut self,
-        heads: Arc<[u8]>,
-        starts: Arc<[u32]>,
-        dense_from: Option<i64>,
-        base: u64,
-        places: Box<[u32]>,
-    ) {
+    fn push(&mut self, heads: Heads, base: u64, places: Box<[u32]>) {
         let first = places.iter().position(|place| *place != ABSENT).expect("a block has a record");
-        let first = Head::of(&heads[starts[first] as usize..]).revision();
+        let first = heads.at(heads.starts()[first]).revision();
         // A file with such an offset cannot be mapped.
         let base = usize::try_from(base).unwrap_or(usize::MAX);
         let file = self.no_file.clone();
-        self.blocks.push(Block { heads, file, base, places, starts, first, dense_from, is_trusted: false });
+        self.blocks.push(Block { heads, file, base, places, first, is_trusted: false });
     }
 
     /// The records, with their values in this file.
@@ -263,18 +268,18 @@ impl ColdRecords {
     /// The revisions of the first and the last record, or of an absent one behind it.
     pub(super) fn span(&self) -> Option<[(i64, i64); 2]> {
         let last = self.blocks.last()?;
-        Some([*self.firsts.first()?, last.revision_at(*last.starts.last()?)])
+        Some([*self.firsts.first()?, last.revision_at(*last.heads.starts().last()?)])
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
-        self.blocks.iter().flat_map(|block| (0..block.starts.len()).filter_map(|nth| block.record(nth)))
+        self.blocks.iter().flat_map(|block| (0..block.places.len()).filter_map(|nth| block.record(nth)))
     }
 
     /// The same record with its value in this file.
     pub(super) fn equal_to(&self, record: &Record) -> Option<Record> {
         // The head of a cold record is far away in memory, and mostly not needed.
         if let Some((old, at, nth)) = record.in_block()
-            && let Some(new) = self.block_of(old.first).filter(|new| Arc::ptr_eq(&new.heads, &old.heads))
+            && let Some(new) = self.block_of(old.first).filter(|new| new.heads.is_clone_of(&old.heads))
             && new.places[usize::from(nth)] != ABSENT
         {
             return Some(Record::cold(new.clone(), at, nth));
@@ -291,8 +296,8 @@ impl ColdRecords {
     pub(super) fn trust(&mut self, is_left: impl Fn((i64, i64)) -> bool) {
         for block in self.blocks.iter_mut().filter_map(Arc::get_mut) {
             block.is_trusted = true;
-            let stored = (0..block.starts.len()).filter(|nth| block.places[*nth] != ABSENT);
-            let left = stored.clone().filter(|nth| is_left(block.revision_at(block.starts[*nth])));
+            let stored = (0..block.places.len()).filter(|nth| block.places[*nth] != ABSENT);
+            let left = stored.clone().filter(|nth| is_left(block.revision_at(block.heads.starts()[*nth])));
             let moves: Vec<(usize, u32)> = left.zip(stored.map(|nth| block.places[nth])).collect();
             for (nth, place) in moves {
                 block.places[nth] = place;

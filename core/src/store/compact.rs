@@ -5,6 +5,7 @@
 use super::{
     Keyspace, Record, Store,
     compactions::{Compactions, Job},
+    footprint::MINUS,
     order::{At, ByRevision},
     tree::FETCHED_TOGETHER,
 };
@@ -138,16 +139,26 @@ impl Keyspace {
     }
 
     fn remove(&mut self, record: &Record) {
-        let (len, index_len) = record.lens();
-        self.bytes -= len;
-        self.index_bytes -= index_len;
+        let shape = record.shape();
+        self.bytes -= shape.stored_len();
+        self.footprint.count(MINUS, &shape);
+        self.footprint.removed += if shape.is_cold { shape.head_bytes() } else { 0 };
         let at = At { key: record.key(), revision: record.revision() };
-        let from_history = self.history.remove_floor(at);
         let from_log = self.log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);
         assert!(
-            from_history.is_some_and(|(version, _)| version.0.revision() == at.revision)
-                && from_log.is_some_and(|(change, ())| change.0.revision() == at.revision),
-            "a record is in both trees or in none"
+            from_log.is_some_and(|(change, ())| change.0.revision() == at.revision),
+            "the log has the record"
         );
+        if self.footprint.runs > 0
+            && let Some(run) = self.entry_at(at).and_then(|entry| entry.run())
+        {
+            if run.revisions().any(|revision| revision > at.revision) {
+                return;
+            }
+            self.footprint.runs -= run.heap_bytes();
+        }
+        let from_history =
+            self.history.remove_floor(at).and_then(|(entry, _)| entry.revision_upto(at.revision));
+        assert_eq!(from_history, Some(at.revision), "a record is in both trees or in none");
     }
 }

@@ -1,16 +1,21 @@
 //! The head of a record: all of it but the value. It always stays in memory.
 //!
-//! | bytes | field, integers little-endian |
-//! |---|---|
-//! | 4 | length of the key |
-//! | | the key, near the front because searches read it |
-//! | 4 | sub-revision |
-//! | 8 | main revision |
+//! A hot head has fixed fields, little-endian: key length (4 bytes), key, sub-revision (4), and main revision, version,
+//! creation and lease (8 each).
 //!
-//! In a hot record, version, creation and lease follow with 8 bytes each. In a cold one, the checksum of its row follows
-//! with 4 bytes, and then varints: version, length of the value, length of the row, creation, lease.
+//! Cold heads are packed in [`Heads`]. Each begins with a tag byte:
+//!
+//! | tag | key |
+//! |---|---|
+//! | below 127 | follows, and has this length |
+//! | 127 | follows its length, which has 4 bytes |
+//! | 128 + n | the n-th shared key |
+//!
+//! Varints follow: the main revision relative to the first head's, sub-revision, version. A tombstone ends there. A pair
+//! continues with value length, row length minus value length, creation, lease, and its row's checksum (4 bytes).
 use crate::varint;
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
+use triomphe::ThinArc;
 
 /// The numbers of a record. A tombstone has only its revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,22 +28,27 @@ pub(super) struct Meta {
     pub lease: i64,
 }
 
-/// The bytes before the key.
-pub(super) const BEFORE_KEY: usize = 4;
-const REVISION: usize = 4 + 8;
-/// The bytes of a hot head beside its key.
-pub(super) const HOT_BYTES: usize = BEFORE_KEY + REVISION + 3 * 8;
+/// One allocation for all revisions of a key.
+pub(super) type SharedKey = ThinArc<(), u8>;
 
-/// A head whose key is found.
+/// The bytes of a hot head beside its key.
+pub(super) const HOT_BYTES: usize = 4 + 4 + 4 * 8;
+/// The heads of a full [`Heads`]. With fewer, its own memory counts; with more, a few survivors keep more heads.
+pub(super) const HEADS: usize = 128;
+const LONG_KEY: u8 = 127;
+const SHARED_KEY: u8 = 128;
+
+/// A head whose key is found. Searches spend much of their time here, so the numbers are decoded on demand.
 #[derive(Clone, Copy)]
 pub(super) struct Head<'a> {
     pub key: &'a [u8],
-    revision: &'a [u8; REVISION],
-    rest: &'a [u8],
+    numbers: &'a [u8],
+    /// The revision from which a cold head counts.
+    base: Option<i64>,
 }
 
-/// The description of a row in a file: the pair as etcd's backend stores it.
-#[derive(Clone, Copy, Debug)]
+/// The description of a row in a file: the pair as etcd's backend stores it. Zeros for a hot record or a tombstone.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RowFacts {
     pub sum: u32,
     pub len: usize,
@@ -46,73 +56,187 @@ pub(super) struct RowFacts {
 }
 
 impl<'a> Head<'a> {
-    /// `bytes` begin with a head. Searches spend much of their time here.
+    /// `bytes` begin with a hot head.
     #[inline]
-    pub fn of(bytes: &'a [u8]) -> Head<'a> {
+    pub fn hot(bytes: &'a [u8]) -> Head<'a> {
         let (len, rest) = bytes.split_first_chunk().expect("the length of the key comes first");
-        let (key, rest) = rest.split_at(u32::from_le_bytes(*len) as usize);
-        let (revision, rest) = rest.split_first_chunk().expect("the revision follows the key");
-        Head { key, revision, rest }
+        let (key, numbers) = rest.split_at(u32::from_le_bytes(*len) as usize);
+        Head { key, numbers, base: None }
     }
 
     /// Main and sub-revision.
     #[inline]
-    pub fn revision(self) -> (i64, i64) {
-        let [a, b, c, d, main @ ..] = *self.revision;
+    pub fn revision(mut self) -> (i64, i64) {
+        self.take_revision()
+    }
+
+    #[inline]
+    pub fn version(mut self) -> i64 {
+        self.take_revision();
+        if self.base.is_some() { self.take_varint() } else { i64::from_le_bytes(self.take()) }
+    }
+
+    #[inline]
+    pub fn decode(mut self) -> (Meta, RowFacts) {
+        let (main, sub) = self.take_revision();
+        if self.base.is_none() {
+            let mut next = || i64::from_le_bytes(self.take());
+            return (
+                Meta { main, sub, version: next(), create_revision: next(), lease: next() },
+                RowFacts::default(),
+            );
+        }
+        let version = self.take_varint();
+        if version == 0 {
+            return (Meta { main, sub, ..Meta::default() }, RowFacts::default());
+        }
+        let value_len = self.take_varint() as usize;
+        let len = value_len + self.take_varint() as usize;
+        let meta =
+            Meta { main, sub, version, create_revision: self.take_varint(), lease: self.take_varint() };
+        (meta, RowFacts { sum: u32::from_le_bytes(self.take()), len, value_len })
+    }
+
+    #[inline]
+    fn take_revision(&mut self) -> (i64, i64) {
+        if let Some(base) = self.base {
+            return (base + self.take_varint(), self.take_varint());
+        }
+        let [a, b, c, d, main @ ..] = self.take::<12>();
         (i64::from_le_bytes(main), i64::from(u32::from_le_bytes([a, b, c, d])))
     }
 
     #[inline]
-    pub fn hot(self) -> Meta {
-        let Some([version, create_revision, lease]) = self.rest.as_chunks().0.first_chunk() else {
-            unreachable!("three numbers follow the revision")
-        };
-        let (main, sub) = self.revision();
-        let [version, create_revision, lease] =
-            [version, create_revision, lease].map(|it| i64::from_le_bytes(*it));
-        Meta { main, sub, create_revision, version, lease }
-    }
-
-    /// The first of the numbers, without reading the others.
-    #[inline]
-    pub fn cold_version(self) -> i64 {
-        varint::take(&mut &self.rest[size_of::<u32>()..]).expect("five numbers follow the checksum") as i64
+    fn take<const N: usize>(&mut self) -> [u8; N] {
+        let (taken, rest) = self.numbers.split_first_chunk().expect("a head is complete");
+        self.numbers = rest;
+        *taken
     }
 
     #[inline]
-    pub fn cold(self) -> (Meta, RowFacts) {
-        let (sum, mut rest) = self.rest.split_first_chunk().expect("the checksum follows the revision");
-        let mut next = || varint::take(&mut rest).expect("five numbers follow the checksum");
-        let (version, value_len, len) = (next() as i64, next() as usize, next() as usize);
-        let (main, sub) = self.revision();
-        let meta = Meta { main, sub, version, create_revision: next() as i64, lease: next() as i64 };
-        (meta, RowFacts { sum: u32::from_le_bytes(*sum), len, value_len })
+    fn take_varint(&mut self) -> i64 {
+        varint::take(&mut self.numbers).expect("a head is complete") as i64
     }
 }
 
 pub(super) fn write_hot(meta: Meta, key: &[u8], into: &mut Vec<u8>) {
-    write_place(meta, key, into);
-    for number in [meta.version, meta.create_revision, meta.lease] {
+    let sub =
+        u32::try_from(meta.sub).expect("a request changes fewer keys than its bytes, or than memory has");
+    into.extend_from_slice(&key_len(key));
+    into.extend_from_slice(key);
+    into.extend_from_slice(&sub.to_le_bytes());
+    for number in [meta.main, meta.version, meta.create_revision, meta.lease] {
         into.extend_from_slice(&number.to_le_bytes());
     }
 }
 
-pub(super) fn write_cold(meta: Meta, key: &[u8], row: RowFacts, into: &mut Vec<u8>) {
-    write_place(meta, key, into);
-    into.extend_from_slice(&row.sum.to_le_bytes());
-    let Meta { version, create_revision, lease, .. } = meta;
-    for number in [version as u64, row.value_len as u64, row.len as u64, create_revision as u64, lease as u64]
-    {
-        varint::append(number, into);
+fn key_len(key: &[u8]) -> [u8; 4] {
+    u32::try_from(key.len()).expect("a request is far smaller than 4 GiB").to_le_bytes()
+}
+
+/// Cold heads in the order of their revisions. Cloning shares them.
+#[derive(Clone)]
+pub(super) struct Heads {
+    pub bytes: triomphe::Arc<[u8]>,
+    /// The main revision of the first head.
+    pub base: i64,
+    /// The offset of each head, behind the shared keys.
+    index: ThinArc<Box<[SharedKey]>, u16>,
+    /// One bit for each head whose key is shared.
+    shared: [u64; HEADS / 64],
+    /// Each head has the next main revision. That is usual until a compaction.
+    pub is_dense: bool,
+}
+
+impl Heads {
+    #[inline]
+    pub fn at(&self, start: u16) -> Head<'_> {
+        let (tag, rest) = self.bytes[start.into()..].split_first().expect("a head has a tag");
+        let (key, numbers) = match *tag {
+            len @ ..LONG_KEY => rest.split_at(len.into()),
+            LONG_KEY => return Head { base: Some(self.base), ..Head::hot(rest) },
+            tag => (&self.index.header.header[usize::from(tag - SHARED_KEY)].slice, rest),
+        };
+        Head { key, numbers, base: Some(self.base) }
+    }
+
+    pub fn starts(&self) -> &[u16] {
+        &self.index.slice
+    }
+
+    /// Reads no head.
+    pub fn has_shared_key(&self, nth: usize) -> bool {
+        self.shared[nth / 64] >> (nth % 64) & 1 == 1
+    }
+
+    pub fn shared_key(&self, start: u16) -> Option<&SharedKey> {
+        self.index.header.header.get(usize::from(self.bytes[usize::from(start)].checked_sub(SHARED_KEY)?))
+    }
+
+    pub fn is_clone_of(&self, other: &Heads) -> bool {
+        triomphe::Arc::ptr_eq(&self.bytes, &other.bytes)
     }
 }
 
-fn write_place(meta: Meta, key: &[u8], into: &mut Vec<u8>) {
-    let key_len = u32::try_from(key.len()).expect("a request is far smaller than 4 GiB");
-    let sub =
-        u32::try_from(meta.sub).expect("a request changes fewer keys than its bytes, or than memory has");
-    into.extend_from_slice(&key_len.to_le_bytes());
-    into.extend_from_slice(key);
-    into.extend_from_slice(&sub.to_le_bytes());
-    into.extend_from_slice(&meta.main.to_le_bytes());
+/// [`Heads`] that are being filled.
+#[derive(Default)]
+pub(super) struct HeadsBuilder {
+    bytes: Vec<u8>,
+    starts: Vec<u16>,
+    keys: Vec<SharedKey>,
+    shared: [u64; HEADS / 64],
+    base: i64,
+    is_dense: bool,
+}
+
+impl HeadsBuilder {
+    pub fn is_full(&self) -> bool {
+        self.starts.len() == HEADS || u16::try_from(self.bytes.len()).is_err()
+    }
+
+    /// `shared` equals `key`, and is stored in its place.
+    pub fn push(&mut self, meta: Meta, key: &[u8], shared: Option<SharedKey>, row: RowFacts) {
+        let (nth, into) = (self.starts.len(), &mut self.bytes);
+        if nth == 0 {
+            (self.base, self.is_dense) = (meta.main, true);
+        }
+        self.is_dense &= (meta.main - self.base, meta.sub) == (nth as i64, 0);
+        self.starts.push(u16::try_from(into.len()).expect("the builder is not full"));
+        if let Some(shared) = shared {
+            into.push(SHARED_KEY + self.keys.len() as u8);
+            self.keys.push(shared);
+            self.shared[nth / 64] |= 1 << (nth % 64);
+        } else {
+            into.push(key.len().min(LONG_KEY.into()) as u8);
+            if key.len() >= LONG_KEY.into() {
+                into.extend_from_slice(&key_len(key));
+            }
+            into.extend_from_slice(key);
+        }
+        for number in [meta.main - self.base, meta.sub, meta.version] {
+            varint::append(number as u64, into);
+        }
+        if meta.version != 0 {
+            for number in
+                [row.value_len as i64, (row.len - row.value_len) as i64, meta.create_revision, meta.lease]
+            {
+                varint::append(number as u64, into);
+            }
+            into.extend_from_slice(&row.sum.to_le_bytes());
+        }
+    }
+
+    /// Leaves the builder empty.
+    pub fn take(&mut self) -> Heads {
+        let heads = Heads {
+            bytes: self.bytes[..].into(),
+            base: self.base,
+            index: ThinArc::from_header_and_slice(self.keys.drain(..).collect(), &self.starts),
+            shared: core::mem::take(&mut self.shared),
+            is_dense: self.is_dense,
+        };
+        self.bytes.clear();
+        self.starts.clear();
+        heads
+    }
 }

@@ -2,8 +2,10 @@
 use super::{
     Record,
     compactions::Compactions,
+    footprint::{Footprint, MINUS, PLUS},
     order::{At, ByKey, ByRevision},
-    tree::{Counted, Head, Iter, Probe, Tree},
+    run::{FOLDED_FROM, Run},
+    tree::{Counted, Head, Iter, Key as _, Probe, Tree},
 };
 use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
 use alloc::{sync::Arc, vec::Vec};
@@ -23,7 +25,7 @@ pub struct Keyspace {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) bytes: u64,
-    pub(super) index_bytes: u64,
+    pub(super) footprint: Footprint,
     pub(super) live_bytes: u64,
     pub(super) compactions: Arc<Compactions>,
     pub(super) bugs: SeededBugs,
@@ -51,7 +53,7 @@ impl Default for Keyspace {
             revision: 1,
             compacted: -1,
             bytes: 0,
-            index_bytes: 0,
+            footprint: Footprint::default(),
             live_bytes: 0,
             compactions: Arc::default(),
             bugs: SeededBugs::NONE,
@@ -70,7 +72,7 @@ impl fmt::Debug for Keyspace {
     }
 }
 
-/// Longer runs of versions of one key are skipped by a search instead of read one by one.
+/// More entries of one key are skipped by a search instead of read one by one.
 const RUN_MAX: usize = 16;
 
 impl Keyspace {
@@ -107,12 +109,6 @@ impl Keyspace {
     /// The part of [`Keyspace::bytes_total`] that the pairs of the newest state take.
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
-    }
-
-    /// An estimate of the memory that the keyspace needs without its values, in bytes. It differs between members as
-    /// [`Keyspace::bytes_total`] does.
-    pub fn index_bytes(&self) -> u64 {
-        self.index_bytes
     }
 
     /// [`ClientError::FutureRev`] or [`ClientError::Compacted`] unless clients may read at this revision.
@@ -158,7 +154,7 @@ impl Keyspace {
         Pairs(Inner::Backwards(self.history.range_counted(before(range), within(range))))
     }
 
-    /// The number of stored versions in `range`: an upper bound of what any walk over it visits. O(log n).
+    /// The number of history entries in `range`: an upper bound of what any walk over it visits. O(log n).
     pub fn span(&self, range: &KeyRange) -> usize {
         self.history.range(before(range), within(range)).len()
     }
@@ -204,11 +200,13 @@ impl Keyspace {
             // A fixed offset could meet the same version of every key, and none that is visible.
             let weight = stride.min(len - nth * stride);
             let place = nth * stride + scattered(nth) % weight;
-            let (ByKey(record), _) = versions.nth(place - passed)?;
+            let (entry, _) = versions.nth(place - passed)?;
             passed = place + 1;
-            let is_visible = is_newest
-                || self.get(record.key(), at).is_some_and(|visible| visible.revision() == record.revision());
-            is_visible.then_some((record, weight))
+            let is_in_entry =
+                |record: &&Record| entry.revisions().any(|revision| revision == record.revision());
+            let visible =
+                if is_newest { entry.record() } else { self.get(entry.bytes(), at).filter(is_in_entry) };
+            Some((visible?, weight))
         });
         single.map(|record| (record, 1)).into_iter().chain(spaced)
     }
@@ -249,31 +247,40 @@ impl Keyspace {
     }
 
     fn version_upto(&self, key: &[u8], revision: (i64, i64)) -> Option<&Record> {
-        let (ByKey(record), _) = self.history.floor(At { key, revision })?;
-        (record.key() == key).then_some(record)
+        self.record_upto(self.entry_at(At { key, revision })?, revision)
     }
 
     /// Whether a compaction at `bound` leaves this record: it is newer, or the newest version of its key at the
     /// bound. A tombstone is only left if its revision is the bound itself.
     pub(super) fn survives(&self, record: &Record, bound: i64) -> bool {
+        let at = At { key: record.key(), revision: (bound, i64::MAX) };
         record.mod_revision() > bound
             || (!record.is_tombstone() || record.mod_revision() == bound)
-                && self.version_at(record.key(), bound).is_some_and(|at| at.revision() == record.revision())
+                && self.entry_at(at).and_then(|entry| entry.revision_upto(at.revision))
+                    == Some(record.revision())
     }
 
     /// Adds one more change, after all others.
     pub(super) fn add(&mut self, record: Record) {
         let version = if record.is_tombstone() { Version::Past } else { Version::Live };
-        let (len, index_len) = record.lens();
-        self.history.insert_after(ByKey(record.clone()), version, |before, version| {
-            if *version == Version::Live && before.0.key() == record.key() {
+        let shape = record.shape();
+        self.history.insert_after(ByKey::One(record.clone()), version, |before, version| {
+            if let (ByKey::One(before), Version::Live) = (before, *version)
+                && before.key() == record.key()
+            {
                 *version = Version::Past;
-                self.live_bytes -= before.0.stored_len();
+                let superseded = before.shape();
+                self.live_bytes -= superseded.stored_len();
+                self.footprint.count_live(MINUS, &superseded);
             }
         });
-        self.live_bytes += if version == Version::Live { len } else { 0 };
+        let len = shape.stored_len();
+        if version == Version::Live {
+            self.live_bytes += len;
+            self.footprint.count_live(PLUS, &shape);
+        }
         self.bytes += len;
-        self.index_bytes += index_len;
+        self.footprint.count(PLUS, &shape);
         self.log.insert(ByRevision(record), ());
     }
 
@@ -281,13 +288,16 @@ impl Keyspace {
     pub(super) fn complete_from_log(&mut self) {
         let records = || self.log.iter().map(|(change, ())| &change.0);
         let first = records().next().map_or(&[][..], Record::key);
-        let (mut skip, mut bytes, mut index_bytes) = (first.len(), 0, 0);
+        let (mut skip, mut bytes, mut footprint) = (first.len(), 0, Footprint::default());
         for record in records() {
             if !record.key().starts_with(&first[..skip]) {
                 skip = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
             }
-            let (len, index_len) = record.lens();
-            (bytes, index_bytes) = (bytes + len, index_bytes + index_len);
+            // Every record counts as live at first: here they are read in the order of their memory.
+            let shape = record.shape();
+            bytes += shape.stored_len();
+            footprint.count(PLUS, &shape);
+            footprint.count_live(PLUS, &shape);
         }
         // As in the tree's nodes, most comparisons need no more of a key than its head.
         let mut versions: Vec<(u64, &Record)> =
@@ -296,17 +306,34 @@ impl Keyspace {
         for alike in versions.chunk_by_mut(|(a, _), (b, _)| a == b) {
             alike.sort_unstable_by_key(|(_, record)| (record.key(), record.revision()));
         }
-        let (mut versions, mut live_bytes) = (versions.into_iter().peekable(), bytes);
+        let (mut rest, mut live_bytes) = (&versions[..], bytes);
         self.history = Tree::of_ascending(core::iter::from_fn(|| {
-            let (head, record) = versions.next()?;
-            let is_past = record.is_tombstone()
-                || versions
-                    .peek()
-                    .is_some_and(|(next_head, next)| *next_head == head && next.key() == record.key());
-            live_bytes -= if is_past { record.stored_len() } else { 0 };
-            Some((ByKey(record.clone()), if is_past { Version::Past } else { Version::Live }))
+            let ((head, record), later) = rest.split_first()?;
+            let is_alike =
+                |(next_head, next): &&(u64, &Record)| next_head == head && next.key() == record.key();
+            let mut superseded =
+                rest.iter().zip(later).take_while(|(_, next)| is_alike(next)).map(|((_, record), _)| *record);
+            let (entry, len) = match superseded.clone().nth(FOLDED_FROM - 1).map(Run::new) {
+                Some(mut run) => {
+                    let len = superseded.take_while(|record| run.push(record.revision())).count();
+                    footprint.runs += run.heap_bytes();
+                    (ByKey::Run(Arc::new(run)), len)
+                }
+                None if superseded.next().is_some() || record.is_tombstone() => {
+                    (ByKey::One(Record::clone(record)), 1)
+                }
+                None => {
+                    rest = later;
+                    return Some((ByKey::One(Record::clone(record)), Version::Live));
+                }
+            };
+            for shape in rest.split_off(..len)?.iter().map(|(_, record)| record.shape()) {
+                live_bytes -= shape.stored_len();
+                footprint.count_live(MINUS, &shape);
+            }
+            Some((entry, Version::Past))
         }));
-        (self.bytes, self.index_bytes, self.live_bytes) = (bytes, index_bytes, live_bytes);
+        (self.bytes, self.footprint, self.live_bytes) = (bytes, footprint, live_bytes);
     }
 
     /// Whether reading at this revision reads the newest state.
@@ -364,8 +391,8 @@ impl<'a> Pairs<'a> {
     pub fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
         let pair = match &mut self.0 {
             Inner::One(record) => record.take()?,
-            Inner::Newest(versions) => &versions.next()?.0.0,
-            Inner::Backwards(versions) => &versions.next_back()?.0.0,
+            Inner::Newest(versions) => versions.next()?.0.record()?,
+            Inner::Backwards(versions) => versions.next_back()?.0.record()?,
             Inner::Past(past) => return past.next_key(),
         };
         Some((Some(pair), 1))
@@ -466,7 +493,7 @@ struct Past<'a> {
     keyspace: &'a Keyspace,
     versions: Iter<'a, ByKey, Version>,
     /// The first version of the next key, if it was read already.
-    peeked: Option<&'a Record>,
+    peeked: Option<&'a ByKey>,
     at: i64,
 }
 
@@ -474,7 +501,7 @@ impl<'a> Past<'a> {
     fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
         let left = self.versions_left();
         let first = self.peeked.take().or_else(|| self.next_version())?;
-        let found = self.newest_of_run(first).filter(|record| !record.is_tombstone());
+        let found = self.newest_of_key(first).filter(|record| !record.is_tombstone());
         Some((found, (left - self.versions_left()).min(RUN_MAX + 2)))
     }
 
@@ -482,34 +509,34 @@ impl<'a> Past<'a> {
         self.versions.len() + usize::from(self.peeked.is_some())
     }
 
-    fn next_version(&mut self) -> Option<&'a Record> {
-        self.versions.next().map(|(version, _)| &version.0)
+    fn next_version(&mut self) -> Option<&'a ByKey> {
+        self.versions.next().map(|(entry, _)| entry)
     }
 
     /// The newest version of this key at the revision. Leaves the walk at the next key.
-    fn newest_of_run(&mut self, first: &'a Record) -> Option<&'a Record> {
-        let key = first.key();
+    fn newest_of_key(&mut self, first: &'a ByKey) -> Option<&'a Record> {
+        let key = first.bytes();
         let mut found = None;
         let mut version = Some(first);
         for _ in 0..RUN_MAX {
             match version {
-                Some(record) if record.key() == key => {
-                    if record.mod_revision() <= self.at {
-                        found = Some(record);
+                Some(entry) if entry.bytes() == key => {
+                    if entry.place().revision.0 <= self.at {
+                        found = Some(entry);
                     }
                 }
                 next_key => {
                     self.peeked = next_key;
-                    return found;
+                    return self.keyspace.record_upto(found?, (self.at, i64::MAX));
                 }
             }
             version = self.next_version();
         }
         self.versions.skip_to(At { key, revision: (i64::MAX, i64::MAX) });
-        self.peeked = version.filter(|record| record.key() != key);
+        self.peeked = version.filter(|entry| entry.bytes() != key);
         if self.peeked.is_some() {
-            // The run ended exactly here, and the skip above did not move.
-            return found;
+            // The key ended exactly here, and the skip above did not move.
+            return self.keyspace.record_upto(found?, (self.at, i64::MAX));
         }
         self.keyspace.version_at(key, self.at)
     }

@@ -1,28 +1,43 @@
 //! The two orders of records: by key, and by revision.
 use super::{
     Record,
-    head::Head,
+    head::SharedKey,
+    run::Run,
     tree::{Key, Probe},
 };
+use alloc::sync::Arc;
 use core::{cmp::Ordering, hint::black_box};
 
-/// A record in the history, ordered by key, then by revision.
+/// An entry of the history, ordered by key, then by its first revision.
 #[derive(Clone, Debug)]
-pub(super) struct ByKey(pub Record);
+pub(super) enum ByKey {
+    One(Record),
+    /// Superseded versions, whose records only the log has.
+    Run(Arc<Run>),
+}
+
+const _: () = assert!(size_of::<ByKey>() == size_of::<Record>());
 
 impl Key for ByKey {
     type Head = u64;
+    #[inline]
     fn bytes(&self) -> &[u8] {
-        self.0.key()
+        match self {
+            ByKey::One(record) => record.key(),
+            ByKey::Run(run) => &run.key.slice,
+        }
     }
     fn fetch(&self) {
-        self.0.fetch();
+        match self {
+            ByKey::One(record) => record.fetch(),
+            ByKey::Run(run) => _ = black_box(Arc::strong_count(run)),
+        }
     }
     fn fetch_bytes(&self) {
-        black_box(self.0.head().first().copied());
+        self.record().inspect(|record| record.prefetch_head());
     }
     fn touch(&self) {
-        black_box(self.0.is_cold());
+        black_box(self.record().is_some());
     }
 }
 
@@ -35,12 +50,53 @@ pub(super) struct At<'a> {
 
 impl ByKey {
     pub fn cmp_to(&self, at: At<'_>) -> Ordering {
-        let head = Head::of(self.0.head());
-        head.key.cmp(at.key).then_with(|| head.revision().cmp(&at.revision))
+        match self {
+            ByKey::One(record) => {
+                let head = record.head();
+                head.key.cmp(at.key).then_with(|| head.revision().cmp(&at.revision))
+            }
+            ByKey::Run(run) => (&run.key.slice, run.first()).cmp(&(at.key, at.revision)),
+        }
     }
+
     pub fn place(&self) -> At<'_> {
-        let head = Head::of(self.0.head());
-        At { key: head.key, revision: head.revision() }
+        match self {
+            ByKey::One(record) => {
+                let head = record.head();
+                At { key: head.key, revision: head.revision() }
+            }
+            ByKey::Run(run) => At { key: &run.key.slice, revision: run.first() },
+        }
+    }
+
+    /// `None` for a run. A live version is never in a run.
+    #[inline]
+    pub fn record(&self) -> Option<&Record> {
+        if let ByKey::One(record) = self { Some(record) } else { None }
+    }
+
+    pub fn run(&self) -> Option<&Run> {
+        if let ByKey::Run(run) = self { Some(run) } else { None }
+    }
+
+    /// Ascending.
+    pub fn revisions(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.record().map(Record::revision).into_iter().chain(self.run().into_iter().flat_map(Run::revisions))
+    }
+
+    /// The last revision up to `upto`, which must not be before this entry.
+    pub fn revision_upto(&self, upto: (i64, i64)) -> Option<(i64, i64)> {
+        match self {
+            ByKey::One(record) => Some(record.revision()),
+            ByKey::Run(run) => run.revisions().take_while(|revision| *revision <= upto).last(),
+        }
+    }
+
+    pub fn shared_key(&self) -> Option<&SharedKey> {
+        match self {
+            ByKey::One(record) => record.shared_key(),
+            ByKey::Run(run) => Some(&run.key),
+        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! One change of one key. A hot record has its value on the heap, a cold one in a mapped file.
 use super::{
     cold::Block,
-    head::{self, BEFORE_KEY, HOT_BYTES, Head, Meta, RowFacts},
+    head::{self, HOT_BYTES, Head, Meta, RowFacts, SharedKey},
 };
 use crate::{crc32c, meter, varint};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use core::{fmt, hint::black_box, ops::Range};
 use detcd_proto::mvccpb::KeyValue;
 use prost::encoding::encoded_len_varint;
@@ -24,8 +24,8 @@ enum Body {
     /// The `nth` record of the block, whose head begins `at` this byte.
     Cold {
         block: Arc<Block>,
-        at: u32,
-        nth: u16,
+        at: u16,
+        nth: u8,
     },
 }
 
@@ -42,11 +42,6 @@ pub const CHANGED_VALUE: &str = "the disk has changed a value in a mapped checkp
 
 /// Values of this many bytes are shared instead of copied. Below, the second allocation costs more than it saves.
 pub const LARGE: usize = 2048;
-
-/// The memory of a cold record beside its key, with its entries in both trees, in bytes.
-const INDEX_BYTES: u64 = 88;
-/// The memory of a key in the set of its lease, beside the key.
-const LEASED_BYTES: u64 = 64;
 
 /// The row of a cold record that has a value.
 pub(super) struct Row<'a> {
@@ -66,12 +61,15 @@ impl Row<'_> {
     }
 }
 
-/// Lends the head of a record to a [`Bytes`].
+/// Lends the key of a record to a [`Bytes`], with the value if it is in the same allocation.
 struct SharedHead(Record);
 
 impl AsRef<[u8]> for SharedHead {
     fn as_ref(&self) -> &[u8] {
-        self.0.head()
+        match &self.0.0 {
+            Body::Whole(whole) => &whole.slice,
+            Body::Split(_) | Body::Cold { .. } => self.0.key(),
+        }
     }
 }
 
@@ -98,12 +96,20 @@ impl Record {
         Record(Body::Whole(ThinArc::from_header_and_slice((), scratch)))
     }
 
-    pub(super) fn cold(block: Arc<Block>, at: u32, nth: u16) -> Record {
+    /// Like a clone, but a small hot record gets a new allocation.
+    pub(super) fn duplicate(&self) -> Record {
+        match &self.0 {
+            Body::Whole(whole) => Record(Body::Whole(ThinArc::from_header_and_slice((), &whole.slice))),
+            Body::Split(_) | Body::Cold { .. } => self.clone(),
+        }
+    }
+
+    pub(super) fn cold(block: Arc<Block>, at: u16, nth: u8) -> Record {
         Record(Body::Cold { block, at, nth })
     }
 
     /// The block of a cold record, and the offset of its head and its number there.
-    pub(super) fn in_block(&self) -> Option<(&Arc<Block>, u32, u16)> {
+    pub(super) fn in_block(&self) -> Option<(&Arc<Block>, u16, u8)> {
         let Body::Cold { block, at, nth } = &self.0 else { return None };
         Some((block, *at, *nth))
     }
@@ -111,6 +117,15 @@ impl Record {
     /// Whether the value is in a file.
     pub fn is_cold(&self) -> bool {
         matches!(self.0, Body::Cold { .. })
+    }
+
+    /// Reads no head.
+    pub(super) fn has_shared_key(&self) -> bool {
+        self.in_block().is_some_and(|(block, _, nth)| block.heads.has_shared_key(nth.into()))
+    }
+
+    pub(super) fn shared_key(&self) -> Option<&SharedKey> {
+        self.in_block().and_then(|(block, at, _)| block.heads.shared_key(at))
     }
 
     /// Whether the value is small and on the heap.
@@ -132,7 +147,7 @@ impl Record {
     #[inline]
     pub(crate) fn fetch_cold(&self) {
         if let Body::Cold { block, at, nth } = &self.0 {
-            black_box((block.heads.get(*at as usize).copied(), block.place(*nth)));
+            black_box((block.heads.bytes.get(usize::from(*at)).copied(), block.place(*nth)));
         }
     }
 
@@ -146,40 +161,51 @@ impl Record {
         }
     }
 
-    /// Bytes that begin with the head.
+    /// Prefetches the first byte of the head.
     #[inline]
-    pub(super) fn head(&self) -> &[u8] {
+    pub(super) fn prefetch_head(&self) {
+        black_box(
+            match &self.0 {
+                Body::Whole(whole) => whole.slice.first(),
+                Body::Split(split) => split.head.first(),
+                Body::Cold { block, at, .. } => block.heads.bytes.get(usize::from(*at)),
+            }
+            .copied(),
+        );
+    }
+
+    #[inline]
+    pub(super) fn head(&self) -> Head<'_> {
         match &self.0 {
-            Body::Whole(whole) => &whole.slice,
-            Body::Split(split) => &split.head,
-            Body::Cold { block, at, .. } => &block.heads[*at as usize..],
+            Body::Whole(whole) => Head::hot(&whole.slice),
+            Body::Split(split) => Head::hot(&split.head),
+            Body::Cold { block, at, .. } => block.heads.at(*at),
         }
     }
 
     /// The key, the numbers, and the length of the value.
     #[inline]
     pub(super) fn parts(&self) -> (&[u8], Meta, usize) {
-        let head = Head::of(self.head());
-        match &self.0 {
-            Body::Whole(whole) => (head.key, head.hot(), whole.slice.len() - HOT_BYTES - head.key.len()),
-            Body::Split(split) => (head.key, head.hot(), split.value.len()),
-            Body::Cold { .. } => {
-                let (meta, row) = head.cold();
-                (head.key, meta, row.value_len)
-            }
-        }
+        let head = self.head();
+        let (meta, row) = head.decode();
+        let value_len = match &self.0 {
+            Body::Whole(whole) => whole.slice.len() - HOT_BYTES - head.key.len(),
+            Body::Split(split) => split.value.len(),
+            Body::Cold { .. } => row.value_len,
+        };
+        (head.key, meta, value_len)
     }
 
     /// `None` unless the record is cold and has a value.
     pub(super) fn row_facts(&self) -> Option<RowFacts> {
-        self.is_cold().then(|| Head::of(self.head()).cold().1).filter(|row| row.value_len > 0)
+        self.is_cold().then(|| self.head().decode().1).filter(|row| row.value_len > 0)
     }
 
     /// `in_order`: the caller reads records by ascending revision, as the file has them.
     #[inline]
     fn unverified_row(&self, in_order: bool) -> Option<Row<'_>> {
         let (block, _, nth) = self.in_block()?;
-        let (meta, RowFacts { sum, len, value_len }) = Head::of(self.head()).cold();
+        let (meta, RowFacts { sum, len, value_len }) = self.head().decode();
         let end = len - number_len(meta.lease);
         (value_len > 0).then(|| Row {
             bytes: block.row(nth, len, in_order),
@@ -203,13 +229,13 @@ impl Record {
 
     #[inline]
     pub fn key(&self) -> &[u8] {
-        Head::of(self.head()).key
+        self.head().key
     }
 
     /// Main and sub-revision: the order of changes.
     #[inline]
     pub fn revision(&self) -> (i64, i64) {
-        Head::of(self.head()).revision()
+        self.head().revision()
     }
 
     /// The revision that made this change.
@@ -227,7 +253,7 @@ impl Record {
     }
 
     pub fn version(&self) -> i64 {
-        self.parts().1.version
+        self.head().version()
     }
 
     pub fn lease(&self) -> i64 {
@@ -236,9 +262,8 @@ impl Record {
 
     /// A record without a key is none: it only takes up its revision. A restore that skips revisions leaves one.
     pub fn is_tombstone(&self) -> bool {
-        let head = Head::of(self.head());
-        let version = if self.is_cold() { head.cold_version() } else { head.hot().version };
-        version == 0 && !head.key.is_empty()
+        let head = self.head();
+        head.version() == 0 && !head.key.is_empty()
     }
 
     pub fn value_len(&self) -> usize {
@@ -312,8 +337,9 @@ impl Record {
 
     fn pair(&self, mut head: Bytes, value: Bytes) -> KeyValue {
         let (key, Meta { main, create_revision, version, lease, .. }, _) = self.parts();
-        head.truncate(BEFORE_KEY + key.len());
-        head.advance(BEFORE_KEY);
+        if self.is_whole() {
+            head = head.slice_ref(key);
+        }
         KeyValue { key: head, create_revision, mod_revision: main, version, value, lease }
     }
 
@@ -355,24 +381,22 @@ impl Record {
     /// The bytes that this change takes in a page of etcd's backend file: key, value and the page element that points
     /// at them.
     pub fn stored_len(&self) -> u64 {
-        self.lens().0
-    }
-
-    /// [`Record::stored_len`], and an estimate of the memory that this record needs when it is cold, in bytes. Reads the
-    /// head once.
-    #[inline]
-    pub(super) fn lens(&self) -> (u64, u64) {
-        const KEY_AND_ELEMENT: usize = 17 + 16;
         let (key, meta, value_len) = self.parts();
-        let row = match (key.len(), meta.version) {
-            (0, _) => 0,
-            // The mark of a tombstone is in the row's key.
-            (key, 0) => bytes_len(key) + 1,
-            (key, _) => pair_len(key, meta, value_len),
-        };
-        let leased = if meta.lease == 0 { 0 } else { LEASED_BYTES + key.len() as u64 };
-        ((KEY_AND_ELEMENT + row) as u64, INDEX_BYTES + key.len() as u64 + leased)
+        stored_len(key.len(), meta, value_len)
     }
+}
+
+/// See [`Record::stored_len`].
+#[inline]
+pub(super) fn stored_len(key_len: usize, meta: Meta, value_len: usize) -> u64 {
+    const KEY_AND_ELEMENT: usize = 17 + 16;
+    let row = match (key_len, meta.version) {
+        (0, _) => 0,
+        // The mark of a tombstone is in the row's key.
+        (key, 0) => bytes_len(key) + 1,
+        (key, _) => pair_len(key, meta, value_len),
+    };
+    (KEY_AND_ELEMENT + row) as u64
 }
 
 /// Appends a field of a protobuf message, which is left out if it is empty.
@@ -407,8 +431,8 @@ fn number_len(number: i64) -> usize {
 
 impl PartialEq for Record {
     fn eq(&self, other: &Record) -> bool {
-        core::ptr::eq(self.head(), other.head())
-            || self.parts() == other.parts() && self.unverified_value() == other.unverified_value()
+        let (ours, theirs) = (self.unverified_value(), other.unverified_value());
+        self.parts() == other.parts() && (core::ptr::eq(ours, theirs) || ours == theirs)
     }
 }
 impl Eq for Record {}

@@ -6,8 +6,10 @@
 //! that readers still hold, and in revisions that a compaction is about to remove.
 use super::{
     ColdRecords, Keyspace, Record, Store,
+    footprint::{MINUS, PLUS, Shape},
     keyspace::Version,
     order::{ByKey, ByRevision},
+    tree::Tree,
 };
 use crate::{
     SeededBug, meter,
@@ -17,6 +19,9 @@ use alloc::vec::Vec;
 
 /// A checkpoint makes no cold records of a keyspace that fits into a part of a page.
 const TINY_BYTES: u64 = 4096;
+
+/// A history is repacked if it has fewer entries than one in this many records.
+const REPACKED_ONE_IN: usize = 8;
 
 /// The kind of a file with values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +54,9 @@ pub(super) struct Relocation {
 enum Walk {
     Log((i64, i64)),
     History(Option<ByKey>),
+    /// After a fold, the rest of the history lies scattered among the freed hot records, and keeps their pages resident. So
+    /// it is copied from this rank on. The original stays until the end, or the copies would take its places.
+    Repack(usize, Tree<ByKey, Version>),
     Done,
 }
 
@@ -59,7 +67,7 @@ impl Store {
         if self.bugs.has(SeededBug::MovedValuesUnverified) {
             cold.trust(|_| true);
         } else if self.bugs.has(SeededBug::ValuesMovedInOrder) {
-            cold.trust(|revision| self.keyspace.has_change_at(revision));
+            cold.trust(|revision| self.keyspace.change_at(revision).is_some());
         }
         if holder == Holder::Checkpoint && cold.is_empty() && self.keyspace.bytes <= TINY_BYTES {
             // At most a page. The simulator weighs a few keys like many, and would see a stall.
@@ -101,7 +109,7 @@ impl Store {
 }
 
 impl Relocation {
-    fn step(&mut self, Keyspace { log, history, .. }: &mut Keyspace, holder: Holder, mut visits: usize) {
+    fn step(&mut self, keyspace: &mut Keyspace, holder: Holder, mut visits: usize) {
         let Relocation { cold, walk, keeps_live, .. } = self;
         let Some([_, newest]) = cold.span() else { return };
         // A checkpoint that was done meanwhile must keep its records.
@@ -110,28 +118,54 @@ impl Relocation {
         };
         if let Walk::Log(last) = *walk {
             let upto = |revision| move |change: &ByRevision| change.0.revision() <= revision;
-            let (mut rank, end) = (log.rank(upto(last)), log.rank(upto(newest)));
+            let (mut rank, end) = (keyspace.log.rank(upto(last)), keyspace.log.rank(upto(newest)));
             while rank < end && visits > 0 {
-                let visited = log.replace_keys(rank, visits, |change, ()| equal(&change.0).map(ByRevision));
+                let visited = keyspace.replace_in_log(rank, visits, equal);
                 (rank, visits) = (rank + visited, visits - visited);
             }
-            let last = rank.checked_sub(1).and_then(|rank| log.nth(rank)).filter(|_| rank < end);
+            let last = rank.checked_sub(1).and_then(|rank| keyspace.log.nth(rank)).filter(|_| rank < end);
             *walk = last.map_or(Walk::History(None), |(change, ())| Walk::Log(change.0.revision()));
         }
         if let Walk::History(last) = walk
             && visits > 0
         {
-            let mut rank = last.as_ref().map_or(0, |last| history.rank(last.place()));
-            while rank < history.len() && visits > 0 {
-                let visited = history.replace_keys(rank, visits, |ByKey(record), version| {
-                    let stays = *keeps_live && *version == Version::Live && record.is_whole();
-                    if stays { None } else { equal(record).map(ByKey) }
+            let mut rank = last.as_ref().map_or(0, |last| keyspace.history.rank(last.place()));
+            while rank < keyspace.history.len() && visits > 0 {
+                let visited = keyspace.replace_in_history(rank, visits, |record, version| {
+                    let stays = *keeps_live && version == Version::Live && record.is_whole();
+                    if stays { None } else { equal(record) }
                 });
-                (rank, visits) = (rank + visited, visits - visited);
+                // These entries are counted already.
+                let saved = meter::exempt(|| keyspace.fold(rank..rank + visited));
+                (rank, visits) = (rank + visited - saved, visits - visited);
             }
+            let history = &keyspace.history;
             let last =
                 rank.checked_sub(1).and_then(|rank| history.nth(rank)).filter(|_| rank < history.len());
-            *walk = last.map_or(Walk::Done, |(version, _)| Walk::History(Some(version.clone())));
+            *walk = match last {
+                Some((version, _)) => Walk::History(Some(version.clone())),
+                None if history.len() < keyspace.records() / REPACKED_ONE_IN => {
+                    Walk::Repack(0, history.clone())
+                }
+                None => Walk::Done,
+            };
+        }
+        // It uses only the visits that are left over: the last step has no limit.
+        while let Walk::Repack(rank, _original) = walk
+            && (1..usize::MAX / 2).contains(&visits)
+        {
+            if *rank >= keyspace.history.len() {
+                *walk = Walk::Done;
+                return;
+            }
+            let visited = keyspace.history.replace_keys(*rank, visits, |entry, _| {
+                // The log shares a record that is newer than the file.
+                let kept = entry
+                    .record()
+                    .filter(|record| record.is_whole() && record.revision() <= newest && *keeps_live);
+                Some(kept.map_or_else(|| entry.clone(), |record| ByKey::One(record.duplicate())))
+            });
+            (*rank, visits) = (*rank + visited, visits - visited);
         }
     }
 }
@@ -149,14 +183,48 @@ impl Keyspace {
             record.is_cold().then(|| Record::copied(meta, key, record.value(), &mut Vec::new()))
         };
         for rank in 0..self.records() {
-            self.log.replace_keys(rank, 1, |change, ()| hot(&change.0).map(ByRevision));
-            self.history.replace_keys(rank, 1, |version, _| hot(&version.0).map(ByKey));
+            self.replace_in_log(rank, 1, hot);
+        }
+        for rank in 0..self.history.len() {
+            self.replace_in_history(rank, 1, |record, _| hot(record));
         }
     }
 
-    fn has_change_at(&self, revision: (i64, i64)) -> bool {
-        let found = self.log.floor(|change: &ByRevision| change.0.revision() <= revision);
-        found.is_some_and(|(change, ())| change.0.revision() == revision)
+    /// [`Tree::replace_keys`], with the footprint kept up to date.
+    fn replace_in_log(
+        &mut self,
+        rank: usize,
+        most: usize,
+        equal: impl Fn(&Record) -> Option<Record>,
+    ) -> usize {
+        self.log.replace_keys(rank, most, |ByRevision(old), ()| {
+            let new = equal(old)?;
+            // Most records move from file to file, and their heads are not read.
+            let (is_cold, has_shared_key) = (new.is_cold(), new.has_shared_key());
+            if (old.is_cold(), old.has_shared_key()) != (is_cold, has_shared_key) {
+                let shape = old.shape();
+                self.footprint.count(MINUS, &shape);
+                self.footprint.count(PLUS, &Shape { is_cold, has_shared_key, ..shape });
+            }
+            Some(ByRevision(new))
+        })
+    }
+
+    fn replace_in_history(
+        &mut self,
+        rank: usize,
+        most: usize,
+        equal: impl Fn(&Record, Version) -> Option<Record>,
+    ) -> usize {
+        self.history.replace_keys(rank, most, |entry, version| {
+            let old = entry.record()?;
+            let new = equal(old, *version)?;
+            if *version == Version::Live && old.has_shared_key() != new.has_shared_key() {
+                self.footprint.count_live(MINUS, &old.shape());
+                self.footprint.count_live(PLUS, &new.shape());
+            }
+            Some(ByKey::One(new))
+        })
     }
 
     /// The records whose values are on the heap, in the order of their revisions.

@@ -1,10 +1,13 @@
 //! Rebuilds the keyspace from the rows of etcd's backend.
 use super::{
-    Keyspace, MappedFile, Packer, Record,
+    Heap, Keyspace, MappedFile, Packer, Record,
     compactions::{Compactions, Job},
     encode::field_len,
+    footprint::{Footprint, PLUS, Shape},
     head::Meta,
     order::ByRevision,
+    run::FOLDED_FROM,
+    shared_keys::{SHARED_FROM, SeenKeys},
     stored_pair::StoredPair,
     tree::Tree,
 };
@@ -30,6 +33,21 @@ pub struct Restoring {
     /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is a pair.
     live: BTreeSet<Vec<u8>>,
     bugs: SeededBugs,
+    seen: SeenKeys,
+    count: Count,
+    /// The memory that loading may take, in bytes.
+    memory_max: Option<u64>,
+    /// The rows did not fit, and are only checked and counted.
+    is_counting_only: bool,
+}
+
+/// The rows so far. A key's first row stands for its live version.
+#[derive(Debug, Default)]
+struct Count {
+    footprint: Footprint,
+    records: usize,
+    keys: usize,
+    leases: usize,
 }
 
 /// Parses the key of a row: main and sub-revision, and whether the row is a tombstone.
@@ -54,8 +72,43 @@ pub fn revision_key(main: i64) -> Vec<u8> {
 }
 
 impl Restoring {
-    pub fn with_bugs(bugs: SeededBugs) -> Restoring {
-        Restoring { bugs, ..Restoring::default() }
+    pub fn new(file_len: u64, bugs: SeededBugs) -> Restoring {
+        Restoring { bugs, seen: SeenKeys::for_file(file_len), ..Restoring::default() }
+    }
+
+    /// Drops all records once loading would take more than `bytes`; see [`Restoring::excess`].
+    pub fn limit_memory(&mut self, bytes: Option<u64>) {
+        self.memory_max = bytes;
+    }
+
+    /// The memory of the state, if it did not fit. The keyspace then has only its revision.
+    pub fn excess(&self) -> Option<Heap> {
+        self.is_counting_only.then(|| self.heap())
+    }
+
+    /// Counts a lease, and returns whether it fits.
+    pub fn admit_lease(&mut self) -> bool {
+        self.count.leases += 1;
+        self.fits()
+    }
+
+    fn heap(&self) -> Heap {
+        let Count { footprint, records, keys, leases } = self.count;
+        // A key keeps a few entries of the history, and runs take a sixth of the entries that they replace.
+        footprint.heap(records, records.min(FOLDED_FROM * keys + records / 6), keys).with_leases(leases)
+    }
+
+    fn fits(&mut self) -> bool {
+        if let Some(max) = self.memory_max.filter(|_| !self.is_counting_only) {
+            let (heap, sorted) = (self.heap(), self.count.records * size_of::<(u64, &Record)>());
+            if heap.index + heap.values + sorted as u64 > max {
+                (self.is_counting_only, self.hot) = (true, Vec::new());
+                if let Some((_, packer)) = &mut self.cold {
+                    *packer = Packer::new(packer.takes(0));
+                }
+            }
+        }
+        !self.is_counting_only
     }
 
     /// Leaves values in this file instead of copying them: `all`, or the large ones.
@@ -112,12 +165,34 @@ impl Restoring {
                 return Ok(());
             }
         }
+        let (key_len, value_len) = (pair.key.len(), pair.value.len());
+        let place = place.filter(|place| {
+            let end = place + value.len() as u64;
+            self.cold
+                .as_ref()
+                .is_some_and(|(image, packer)| packer.takes(value_len) && end <= image.at_random.len() as u64)
+        });
+        let may_share = place.is_some() && key_len >= SHARED_FROM && !is_tombstone;
+        let earlier = if may_share || self.memory_max.is_some() { self.seen.insert(pair.key) } else { 0 };
+        let has_shared_key = may_share && earlier > 0;
+        if self.memory_max.is_some() {
+            let shape = Shape { key_len, meta, value_len, is_cold: place.is_some(), has_shared_key };
+            self.count.records += 1;
+            self.count.footprint.count(PLUS, &shape);
+            if earlier == 0 {
+                self.count.keys += 1;
+                self.count.footprint.count_live(PLUS, &shape);
+            } else if earlier == 1 && may_share {
+                self.count.footprint.add_shared_key(key_len);
+            }
+            if !self.fits() {
+                return Ok(());
+            }
+        }
         match (&mut self.cold, place) {
-            (Some((image, packer)), Some(place))
-                if packer.takes(pair.value.len())
-                    && place + value.len() as u64 <= image.at_random.len() as u64 =>
-            {
-                packer.add_parts(meta, pair.key, pair.value.len(), value, place);
+            (Some((_, packer)), Some(place)) => {
+                let shared = if has_shared_key { packer.keys.intern(pair.key) } else { None };
+                packer.add_parts(meta, (pair.key, shared), value_len, value, place);
             }
             _ => self.hot.push(Record::copied(meta, pair.key, pair.value, &mut self.scratch)),
         }

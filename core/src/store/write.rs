@@ -1,8 +1,11 @@
 //! The only writer of the keyspace.
-use super::{Change, Keyspace, Record, head::Meta, record::LARGE, relocate::Relocation};
+use super::{Change, Keyspace, MappedFile, Packer, Record, head::Meta, record::LARGE, relocate::Relocation};
 use crate::{KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
+
+/// The tombstones of this many keys are packed: a block then takes less memory than their allocations.
+const PACKED_FROM: usize = 8;
 
 /// The keyspace and the right to change it.
 #[derive(Clone, Debug, Default)]
@@ -119,11 +122,36 @@ impl Write<'_> {
 
     /// Like [`Write::delete_range`], for at most `max` pairs.
     pub fn delete_first(&mut self, range: &KeyRange, max: usize) -> Vec<Record> {
-        let deleted: Vec<Record> = self.keyspace().range(range, 0).take(max).cloned().collect();
-        for record in &deleted {
-            self.record(self.next_place(), record.key(), &Bytes::new(), Some(record.clone()));
+        let pairs = self.store.keyspace.range(range, 0);
+        if self.changes.is_empty() {
+            self.changes.reserve_exact(pairs.keys_max());
         }
+        let deleted: Vec<Record> = pairs.take(max).cloned().collect();
+        self.delete_pairs(&deleted);
         deleted
+    }
+
+    /// Makes room for more changes. A list that doubles would need three times their memory for a moment.
+    pub fn reserve(&mut self, changes: usize) {
+        self.changes.reserve_exact(changes);
+    }
+
+    /// Deletes different pairs of the newest state.
+    pub fn delete_pairs(&mut self, pairs: &[Record]) {
+        if pairs.len() < PACKED_FROM {
+            for pair in pairs {
+                self.record(self.next_place(), pair.key(), &Bytes::new(), Some(pair.clone()));
+            }
+            return;
+        }
+        // Tombstones have no values, so they are cold without a file.
+        let (mut packer, first) = (Packer::new(true), self.next_place());
+        for (pair, sub) in pairs.iter().zip(first.sub..) {
+            packer.add_parts(Meta { sub, ..first }, (pair.key(), pair.shared_key().cloned()), 0, &[], 0);
+        }
+        for (tombstone, pair) in packer.finish(MappedFile::default()).iter().zip(pairs) {
+            self.add(tombstone, 0, Some(pair.clone()));
+        }
     }
 
     /// The changes in order; none if the revision did not move.
@@ -137,19 +165,24 @@ impl Write<'_> {
 
     /// `replaced` is the pair that is there now.
     fn record(&mut self, meta: Meta, key: &[u8], value: &Bytes, replaced: Option<Record>) {
-        let Store { keyspace, scratch, entry_bytes, written, .. } = &mut *self.store;
+        let Store { scratch, entry_bytes, .. } = &mut *self.store;
         // A value must not keep a buffer in memory that is mostly something else.
         let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
         let own = is_small_part.then(|| Bytes::copy_from_slice(value));
         let value = own.as_ref().unwrap_or(value);
         let record = Record::new(meta, key, value, scratch);
+        self.add(record, value.len(), replaced);
+    }
+
+    fn add(&mut self, record: Record, value_len: usize, replaced: Option<Record>) {
+        let Store { keyspace, written, .. } = &mut *self.store;
         keyspace.revision = self.main;
         let bytes_before = keyspace.bytes;
         keyspace.add(record.clone());
         written.records += 1;
         written.puts += usize::from(!record.is_tombstone());
         written.bytes += keyspace.bytes - bytes_before;
-        written.visits += Record::visits_for(value.len());
+        written.visits += Record::visits_for(value_len);
         // Events tell of the pair before the revision, not of one that this revision made itself.
         let prev = match replaced {
             Some(replaced) if replaced.mod_revision() < self.main => Some(replaced),

@@ -41,12 +41,19 @@ pub struct Reader {
     place: usize,
     /// The current segment is the first that the log ever had.
     is_first: bool,
+    /// Entries before this index need not be kept.
+    needed_from: u64,
     bugs: SeededBugs,
 }
 
 impl Reader {
     pub fn new(bugs: SeededBugs) -> Reader {
         Reader { bugs, ..Reader::default() }
+    }
+
+    /// Verifies the entries before `index` without keeping them, as if their segments were removed.
+    pub fn keeping_from(self, index: u64) -> Reader {
+        Reader { needed_from: index, ..self }
     }
 
     /// Reads one whole segment file. Only the last one may end in a torn record.
@@ -300,6 +307,10 @@ impl Reader {
                 }
                 self.log.entries.truncate(entry.index.saturating_sub(first) as usize);
             }
+        }
+        // A restored cluster is recognized by all entries of its founding term.
+        if entry.index <= self.needed_from && entry.term > FOUNDING_TERM {
+            self.log.entries.clear();
         }
         self.log.entries.push(entry);
         Ok(())

@@ -24,7 +24,7 @@ pub struct Writer {
     limited_upto: u64,
     segment: SegmentName,
     segment_bytes_max: u64,
-    /// The length of the segment once everything taken so far is written.
+    /// The length of the segment once everything taken so far is written, or the maximum if it is to end early.
     offset: u64,
     crc: u32,
     buffer: Vec<u8>,
@@ -104,6 +104,13 @@ impl Writer {
         if limit.upto > self.limited_upto {
             self.limited_upto = limit.upto;
             self.limit = Some(limit);
+        }
+    }
+
+    /// Makes the next write the last of its segment.
+    pub fn cut_after_next_write(&mut self) {
+        if self.offset > 0 {
+            self.offset = self.offset.max(self.segment_bytes_max);
         }
     }
 

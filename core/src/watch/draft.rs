@@ -24,14 +24,14 @@ pub struct Selection {
     pub runs: Vec<(usize, usize)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Source {
     Update(Arc<StateUpdate>),
-    Past(Vec<Change>),
+    Past(Arc<Vec<Change>>),
 }
 
-/// Holds records, and with them mapped files: it must be encoded or dropped soon, whether its client reads or not.
-#[derive(Debug)]
+/// Holds records, and with them mapped files: it must be encoded soon, or belong to a stream that can be cancelled.
+#[derive(Clone, Debug)]
 pub struct Draft {
     source: Source,
     selection: Selection,
@@ -70,7 +70,8 @@ impl Selection {
         for (record, prev) in self.events(changes).take(light_max) {
             sampled += 1;
             size += events::encoded_len(record, prev);
-            cold += usize::from(record.is_cold()) + usize::from(prev.is_some_and(Record::is_cold));
+            cold += usize::from(record.is_cold() && !record.is_tombstone())
+                + usize::from(prev.is_some_and(Record::is_cold));
         }
         budget.spend(sampled);
         let cost = size / CHANGE_BYTES + cold * (light_max / COLD_VALUES);
@@ -107,7 +108,7 @@ pub fn of_past(
 ) -> Events {
     let selection = Selection { prev_kv: true, runs: vec![(0, changes.len())] };
     selection.encode_if_light(&changes, config, budget).unwrap_or_else(|(len, size)| {
-        Events::deferred(sink.defer(Draft::new(Source::Past(changes), selection, size)), len, size)
+        Events::deferred(sink.defer(Draft::new(Source::Past(Arc::new(changes)), selection, size)), len, size)
     })
 }
 
@@ -116,24 +117,50 @@ impl Draft {
         Draft { source, selection, runs_done: 0, size, encoded: Vec::new() }
     }
 
+    /// The number of events that are left, and the estimated length of all.
+    pub fn extent(&self) -> (usize, usize) {
+        (self.selection.runs.iter().map(|(start, end)| end - start).sum(), self.size)
+    }
+
+    fn peek(&self) -> Option<(&Record, Option<&Record>)> {
+        let Change { record, prev } = &self.source.changes()[self.selection.runs.get(self.runs_done)?.0];
+        Some((record, prev.as_ref().filter(|_| self.selection.prev_kv)))
+    }
+
+    /// The length of the next event. Reads no value.
+    pub fn next_len(&self) -> Option<usize> {
+        self.peek().map(|(record, prev)| events::encoded_len(record, prev))
+    }
+
+    /// Passes the next event, and appends it `into` a buffer if there is one. False after the last event.
+    pub fn advance(&mut self, into: Option<&mut Vec<u8>>) -> bool {
+        let Some((record, prev)) = self.peek() else { return false };
+        if let Some(into) = into {
+            events::encode(record, prev, into);
+        }
+        meter::records(1);
+        let (at, end) = &mut self.selection.runs[self.runs_done];
+        *at += 1;
+        self.runs_done += usize::from(at == end);
+        true
+    }
+
     /// Encodes the next events, and returns all of them after the last. Reading cold values may wait for the disk.
     pub fn encode_slice(&mut self, limits: &Limits) -> Option<Bytes> {
         // The estimate is extrapolated from the first events, and may be too large to allocate.
         self.encoded.try_reserve_exact(core::mem::take(&mut self.size)).ok();
-        let (begun, mut visited) = (self.encoded.len(), 0);
-        while let Some((at, end)) = self.selection.runs.get_mut(self.runs_done) {
-            if visited == limits.watch_fan_out_changes
-                || self.encoded.len() - begun >= limits.watch_slice_bytes
-            {
-                return None;
-            }
-            let Change { record, prev } = &self.source.changes()[*at];
-            events::encode(record, prev.as_ref().filter(|_| self.selection.prev_kv), &mut self.encoded);
-            meter::records(1);
+        let mut encoded = core::mem::take(&mut self.encoded);
+        self.encode_into(&mut encoded, limits.watch_slice_bytes, limits);
+        self.encoded = encoded;
+        self.peek().is_none().then(|| core::mem::take(&mut self.encoded).into())
+    }
+
+    /// Appends a slice of events, which ends when it has reached `bytes`.
+    pub fn encode_into(&mut self, into: &mut Vec<u8>, bytes: usize, limits: &Limits) {
+        let (begun, mut visited) = (into.len(), 0);
+        while visited < limits.watch_fan_out_changes && into.len() - begun < bytes && self.advance(Some(into))
+        {
             visited += 1;
-            *at += 1;
-            self.runs_done += usize::from(at == end);
         }
-        Some(core::mem::take(&mut self.encoded).into())
     }
 }

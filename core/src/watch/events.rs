@@ -22,6 +22,10 @@ const PREV_KV: u8 = 3;
 pub trait Deferred: Debug + Send + Sync {
     /// `None` if the member stopped before the encoding was complete.
     fn poll_encoded(&self, cx: &mut Context<'_>) -> Poll<Option<Bytes>>;
+    /// The events, if they are too large to be encoded at once: each stream encodes them while its client reads.
+    fn streamed(&self) -> Option<&super::Draft> {
+        None
+    }
 }
 
 /// The events of a response. Cloning shares them.
@@ -97,8 +101,13 @@ impl Events {
         }
     }
 
+    /// See [`Deferred::streamed`].
+    pub fn streamed(&self) -> Option<&super::Draft> {
+        if let Body::Deferred(deferred) = &self.body { deferred.streamed() } else { None }
+    }
+
     /// Whether both are one encoding, not just equal ones.
-    pub(super) fn is_shared_with(&self, other: &Events) -> bool {
+    pub fn is_shared_with(&self, other: &Events) -> bool {
         match (&self.body, &other.body) {
             (Body::Encoded(a), Body::Encoded(b)) => core::ptr::eq(&raw const a[..], &raw const b[..]),
             (Body::Deferred(a), Body::Deferred(b)) => Arc::ptr_eq(a, b),

@@ -41,17 +41,19 @@ impl Scan {
     pub fn advance(&mut self, changes_max: usize, limits: &Limits, budget: &mut Budget) -> Option<i64> {
         let Scan { query, keyspace, resume_at, found } = self;
         let log = keyspace.log_from(resume_at.unwrap_or((query.from, i64::MIN)));
-        let versions = keyspace.versions_from(&query.range, query.from);
+        let (entries, versions) = keyspace.versions_from(&query.range, query.from);
         let (query, keyspace) = (&*query, &*keyspace);
         let mut reader = Reader { query, keyspace, resume_at, found, changes_max, limits, budget };
-        if reader.resume_at.is_some() || versions.len() >= log.len() {
+        if reader.resume_at.is_some() || entries >= log.len() {
             reader.read(log)
         } else if query.range.is_single() {
             reader.read(versions)
-        } else if versions.len() <= changes_max {
-            reader.budget.spend(versions.len());
-            let mut changes: Vec<&Record> =
-                versions.filter(|change| change.mod_revision() >= query.from).collect();
+        } else if entries <= changes_max {
+            let mut changes: Vec<&Record> = versions.take(changes_max + 1).collect();
+            reader.budget.spend(entries.max(changes.len()));
+            if changes.len() > changes_max {
+                return reader.read(log);
+            }
             changes.sort_unstable_by_key(|change| change.revision());
             reader.read(changes.into_iter())
         } else {

@@ -1,10 +1,17 @@
 //! Spill files, and NOSPACE for lack of memory.
 use crate::{one_member::OneMember, replica_space::compact};
-use detcd_core::{ClientError, Input, MemoryBudget, SeededBugs, Span, store::Packer};
+use detcd_core::{ClientError, Input, MemoryBudget, Pressure, SeededBugs, Span, store::Packer};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
 
-const PLENTY: MemoryBudget =
-    MemoryBudget { limit: 1 << 40, index: 1 << 40, hot: 1 << 40, log: 1 << 40, checkpoint_entries: 1 << 40 };
+const PLENTY: MemoryBudget = MemoryBudget {
+    limit: 1 << 40,
+    state: 1 << 40,
+    writes: 1 << 40,
+    unread: 1 << 40,
+    hot: 1 << 40,
+    log: 1 << 40,
+    checkpoint_entries: 1 << 40,
+};
 
 fn limited(members: u64, memory: Option<MemoryBudget>) -> OneMember {
     OneMember::with(members, SeededBugs::NONE, |config| {
@@ -103,28 +110,25 @@ fn a_checkpoint_under_steady_writes_is_not_followed_by_a_spill() {
 }
 
 #[test]
-fn a_full_index_raises_nospace_until_a_compaction_makes_room() {
-    let mut one = limited(1, Some(MemoryBudget { index: 1_000, ..PLENTY }));
-    one.put_all(0..12);
-    assert_eq!((one.alarms(), one.noted("keys and revisions fill")), (vec![1], 1));
+fn an_alarm_of_the_governor_stays_until_it_reports_room() {
+    let mut one = limited(1, Some(PLENTY));
+    one.put_all(0..3);
+    one.turn(vec![Input::Pressure(Pressure { raises_alarm: true, lacks_room: true, ..Pressure::default() })]);
+    one.rest(Span::secs(20));
     assert_eq!(one.ask(put(0)), Err(ClientError::NoSpace));
     one.ask(delete_all()).unwrap();
-    one.rest(Span::secs(10));
-    assert_eq!(one.alarms(), [1], "tombstones take memory, too");
     one.ask(compact(one.keyspace().revision())).unwrap();
-    one.rest(Span::secs(10));
+    one.turn(vec![Input::Pressure(Pressure::default())]);
+    one.rest(Span::secs(6));
     assert_eq!(one.ask(put(0)), Ok(()));
 }
 
 #[test]
-fn tight_memory_raises_nospace_until_it_ends() {
+fn tight_memory_raises_no_alarm() {
     let mut one = limited(1, Some(PLENTY));
     one.turn(vec![Input::MemoryTight { is_tight: true }]);
-    one.rest(Span::secs(20));
-    assert_eq!(one.ask(put(0)), Err(ClientError::NoSpace));
-    one.turn(vec![Input::MemoryTight { is_tight: false }]);
-    one.rest(Span::secs(6));
-    assert_eq!(one.ask(put(0)), Ok(()));
+    one.put_all(0..3);
+    assert!(one.alarms().is_empty());
 }
 
 #[test]

@@ -17,7 +17,7 @@ use detcd_proto::etcdserverpb::{
     DeleteRangeResponse, InternalRaftRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RangeStreamResponse, ResponseHeader, TxnRequest, TxnResponse, alarm_request::AlarmAction,
 };
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// The rest of a streamed range.
 pub struct RangePieces<R: Runtime> {
@@ -87,6 +87,8 @@ impl<R: Runtime> Node<R> {
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<A, ClientError> {
+        // Before the state is chosen: a waiting read must not hold an old one.
+        let _admitted = self.admit_response(|| self.first_slice_bytes(request)).await?;
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, request)?;
         update.view.auth.permit_current(&who)?;
@@ -115,11 +117,21 @@ impl<R: Runtime> Node<R> {
         Ok(answer)
     }
 
+    /// An estimate of what a range holds until its client reads. A get is looked up only while the budget is in use.
+    fn first_slice_bytes(&self, request: &RangeRequest) -> u64 {
+        if request.range_end.is_empty() && self.unread().bytes() == 0 {
+            return 0;
+        }
+        cost::of_range(&self.latest().view.keyspace, request, 1)
+            .min(self.config().limits.range_slice_bytes as u64)
+    }
+
     /// A range in pieces of about the maximum request size, all from the same revision.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangePieces<R>, ClientError> {
         self.require_reader()?;
         check::range(&request)?;
         query::streamable(&request)?;
+        let _admitted = self.admit_response(|| self.first_slice_bytes(&request)).await?;
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, &request)?;
         update.view.auth.permit_current(&who)?;
@@ -140,8 +152,10 @@ impl<R: Runtime> Node<R> {
 
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse, ClientError> {
         self.require_non_learner()?;
-        self.check_quota(quota::put_cost(&request)).await?;
+        let cost = quota::put_cost(&request);
+        self.check_quota(cost).await?;
         check::put(&request)?;
+        let _admitted = self.admit_write(&request, cost).await?;
         // A separate statement, or the future would keep room for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
         answer!(self.propose(request).await, Put)
@@ -161,10 +175,18 @@ impl<R: Runtime> Node<R> {
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
         let is_read_only = check::is_read_only(&request);
         if is_read_only { self.require_reader() } else { self.require_non_learner() }?;
-        self.check_quota(quota::txn_cost(&request)).await?;
+        let cost = quota::txn_cost(&request);
+        self.check_quota(cost).await?;
         check::txn(&request, self.config().max_txn_ops)?;
+        let _admitted = self.admit_write(&request, cost).await?;
         let _reserved = self.reserve(|keyspace, samples| cost::of_txn(keyspace, &request, samples))?;
         if is_read_only {
+            let _admitted = self
+                .admit_response(|| {
+                    cost::of_txn(&self.latest().view.keyspace, &request, 1)
+                        .min(self.config().limits.range_slice_bytes as u64)
+                })
+                .await?;
             // The box keeps the future of a write small.
             return Box::pin(self.read_txn(request)).await;
         }
@@ -222,9 +244,9 @@ impl<R: Runtime> Node<R> {
         let view = &update.view;
         let (member_id, alarm) = (self.config().me.id.0, AlarmType::Nospace.into());
         if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
-            // The core raises the alarm for the memory. The entry would be rejected, and take memory until then.
+            // The governor raises the alarm for memory and disk. The entry would be rejected, and take both until then.
             let is_full = cost > 0
-                && self.config().memory.is_some_and(|budget| budget.is_index_full(&view.keyspace))
+                && self.0.budgets.is_full.load(Relaxed)
                 && view.alarms.contains(&AlarmMember { member_id, alarm });
             return if is_full { Err(ClientError::NoSpace) } else { Ok(()) };
         }

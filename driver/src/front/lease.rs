@@ -22,6 +22,7 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.check_quota(quota::GRANT_COST).await?;
         self.require_known().await?;
+        let _admitted = self.admit_write(&request, quota::GRANT_COST).await?;
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
         answer!(self.propose(request).await, LeaseGrant)
     }

@@ -1,9 +1,11 @@
 //! The Watch service: one stream of a client, with requests in and replies out.
 use crate::{
     Node, Runtime,
+    budget::{Account, Charge},
     latest_state::LatestState,
     outbox::{Next, Reply},
     watch_hubs::HubStream,
+    watch_parts::{Part, Parts, Responses},
 };
 use bytes::{Buf as _, Bytes};
 use detcd_core::{
@@ -14,6 +16,7 @@ use detcd_proto::{
     Message as _,
     etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
+use futures_util::{StreamExt as _, stream};
 use prost::encoding::{encode_varint, encoded_len_varint};
 use std::{
     future::poll_fn,
@@ -23,13 +26,13 @@ use std::{
 
 /// The request side of a stream. Dropping it does not end the stream.
 pub struct WatchRequests<R: Runtime> {
-    stream: HubStream,
+    stream: Arc<HubStream>,
     node: Node<R>,
 }
 
 /// The reply side of a stream. Dropping it ends the stream.
 pub struct WatchReplies {
-    stream: HubStream,
+    stream: Arc<HubStream>,
     latest_state: LatestState,
     config: Arc<Config>,
     /// The header of the events that are being read.
@@ -38,11 +41,19 @@ pub struct WatchReplies {
     deferred: Option<SharedReply>,
     /// The reply that is being read.
     current: Option<Current>,
+    /// Its share of the budget of unread responses.
+    charge: Option<Arc<Charge>>,
+    /// The rest of a reply that is sent in parts, and the function that begins those of one watcher.
+    parts: Option<Parts>,
+    into_parts: Arc<dyn Fn(Responses) -> Parts + Send + Sync>,
+    /// For [`WatchReplies::next`]: the parts of a response so far, and its whole length.
+    joined: (Vec<u8>, usize),
 }
 
 enum Current {
     One(WatchResponse),
     Shared(Shared),
+    Part(Part),
 }
 
 /// Events for several watchers, of which at least one has yet to read them.
@@ -84,6 +95,7 @@ impl<R: Runtime> Node<R> {
             self.require_leader()?;
         }
         let stream = self.0.watch_hubs.open(require_leader)?;
+        let node = self.clone();
         let replies = WatchReplies {
             stream: stream.clone(),
             latest_state: self.0.latest_state.clone(),
@@ -91,6 +103,10 @@ impl<R: Runtime> Node<R> {
             header: Header::new(&self.0.config),
             deferred: None,
             current: None,
+            charge: None,
+            parts: None,
+            into_parts: Arc::new(move |responses| responses.into_parts(node.clone())),
+            joined: (Vec::new(), 0),
         };
         Ok((WatchRequests { stream, node: self.clone() }, replies))
     }
@@ -135,9 +151,47 @@ impl WatchReplies {
         self.stream.outbox.len()
     }
 
+    /// The stream's share of the budget of unread responses; `None` without a memory limit.
+    pub fn account(&self) -> Option<Arc<Account>> {
+        self.stream.account.clone()
+    }
+
+    /// Call this after [`WatchReplies::poll_ready`], and encode the reply only if it has no parts.
+    pub fn take_part(&mut self) -> Option<Part> {
+        match self.current.take_if(|current| matches!(current, Current::Part(_)))? {
+            Current::Part(part) => Some(part),
+            Current::One(_) | Current::Shared(_) => None,
+        }
+    }
+
+    fn begin_parts(&mut self, reply: &SharedReply, draft: watch::Draft) {
+        self.header.set(reply.revision, self.term());
+        let bytes_max = if reply.fragment { fragment_bytes(&self.config) } else { usize::MAX };
+        let (header, into_parts) = (self.header.field.clone(), self.into_parts.clone());
+        let of_watcher = move |id| {
+            let mut head = header.clone();
+            append_id(id, &mut head);
+            into_parts(Responses { draft: draft.clone(), head, fragment: [FRAGMENT, 1], bytes_max })
+        };
+        self.parts = Some(stream::iter(reply.watch_ids.clone()).flat_map(of_watcher).boxed());
+    }
+
     /// The next reply. An error ends the stream.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         poll_fn(|cx| self.poll_ready(cx)).await?;
+        while let Some(part) = self.take_part() {
+            let (joined, len) = &mut self.joined;
+            match part {
+                Part::Head(head, events) => (*len, *joined) = (head.len() + events, head),
+                Part::Events(events) => joined.extend_from_slice(&events),
+            }
+            if joined.len() == *len {
+                return Ok(
+                    WatchResponse::decode(Bytes::from(std::mem::take(joined))).expect("it was encoded here")
+                );
+            }
+            poll_fn(|cx| self.poll_ready(cx)).await?;
+        }
         let is_one = |current: &mut Current| matches!(current, Current::One(_));
         if let Some(Current::One(response)) = self.current.take_if(is_one) {
             return Ok(response);
@@ -152,8 +206,19 @@ impl WatchReplies {
         if self.current.is_some() {
             return Poll::Ready(Ok(()));
         }
-        let deferred =
-            self.deferred.take().map(|reply| Next::Reply { reply: Reply::Events(reply), room: false });
+        if let Some(parts) = &mut self.parts {
+            self.stream.account.iter().for_each(|account| account.note_progress());
+            if let Some(part) = ready!(parts.poll_next_unpin(cx)) {
+                self.current = Some(Current::Part(part?));
+                return Poll::Ready(Ok(()));
+            }
+            self.parts = None;
+        }
+        let charge = self.charge.take();
+        let deferred = self
+            .deferred
+            .take()
+            .map(|reply| Next::Reply { reply: Reply::Events(reply, charge), room: false });
         let next = match deferred {
             Some(next) => next,
             None => ready!(self.stream.outbox.poll_next(cx)),
@@ -166,7 +231,12 @@ impl WatchReplies {
             self.stream.has_room();
         }
         self.current = Some(match reply {
-            Reply::Events(mut reply) => {
+            Reply::Events(mut reply, charge) => {
+                self.charge = charge;
+                if let Some(draft) = reply.events.streamed() {
+                    self.begin_parts(&reply, draft.clone());
+                    return self.poll_ready(cx);
+                }
                 let Poll::Ready(events) = reply.events.poll_take(cx) else {
                     self.deferred = Some(reply);
                     return Poll::Pending;
@@ -200,6 +270,7 @@ impl WatchReplies {
                 response.encode(into).expect("a vector grows");
                 (Bytes::new(), true)
             }
+            Current::Part(_) => unreachable!("parts are taken first"),
             Current::Shared(shared) => {
                 let end = shared.encode(&self.config, &self.header, into, shared_min);
                 (end, shared.done == shared.reply.watch_ids.len())
@@ -276,7 +347,7 @@ impl Shared {
         if self.rest.is_empty() {
             self.rest = self.events.clone();
         }
-        let bytes_max = config.watch_fragment_bytes.unwrap_or(config.max_request_bytes + OVERHEAD_BYTES);
+        let bytes_max = fragment_bytes(config);
         let (events, more) = watch::next_fragment(&mut self.rest, into.len() - begun, bytes_max, config.bugs);
         if more {
             into.extend_from_slice(&[FRAGMENT, 1]);
@@ -323,6 +394,10 @@ impl Shared {
         }
         self.done += ids.len();
     }
+}
+
+fn fragment_bytes(config: &Config) -> usize {
+    config.watch_fragment_bytes.unwrap_or(config.max_request_bytes + OVERHEAD_BYTES)
 }
 
 /// The length of the field `watch_id`, which is left out if it is 0.

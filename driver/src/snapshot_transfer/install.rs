@@ -3,13 +3,14 @@
 use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, Level, Runtime, checkpoint_files as files, checkpoint_writer::CheckpointWriter, image::Image,
-    mailbox::Mailbox,
+    latest_state::LatestState, mailbox::Mailbox,
 };
 use bytes::Bytes;
 use detcd_core::{
     Input, Line, View,
-    checkpoint::{LogPosition, snap},
+    checkpoint::{Loaded, LogPosition, snap},
     replica::Restored,
+    store::Heap,
 };
 use detcd_proto::raftpb::SnapshotMetadata;
 use std::io;
@@ -27,6 +28,7 @@ pub struct Installer<R: Runtime> {
     pub received_snapshots: ReceivedSnapshots,
     /// Names and syncs the files.
     pub writer: CheckpointWriter<R>,
+    pub latest_state: LatestState,
 }
 
 impl<R: Runtime> Installer<R> {
@@ -65,25 +67,30 @@ impl<R: Runtime> Installer<R> {
             }
         };
         self.remove(number).await;
-        let restored = prepared.ok().flatten().map(Box::new);
+        let failed = Input::CheckpointStaged { draft: number, restored: None };
         // Tell the core before the peer: the entries that the peer sends next belong behind the snapshot.
-        self.inbox.push_completion(Input::CheckpointStaged { draft: number, restored });
+        self.inbox.push_completion(prepared.ok().flatten().unwrap_or(failed));
         received.ack.send(result).await;
     }
 
-    /// Returns the state, or None if the member stopped meanwhile.
+    /// Returns the input for the core, or None if the member stopped meanwhile.
     async fn prepare(
         &self,
         number: u64,
         received: &ReceivedSnapshot,
         snapshot: SnapshotMetadata,
-    ) -> Result<Option<Restored>, String> {
-        let (view, log_position) = self.load(number, received).await?;
+    ) -> Result<Option<Input>, String> {
+        let (excess, Loaded { view, log_position, .. }) = self.load(number, received).await?;
         if (log_position.index, log_position.term) > (snapshot.index, snapshot.term) {
             return Err(format!("it holds what led to index {} and more", snapshot.index));
         }
         let SnapshotMetadata { conf_state, index, term } = snapshot;
         let wanted = LogPosition { index, term, conf_state };
+        if let (Some(heap), Some(budget)) = (excess, self.writer.config.memory)
+            && (heap.index + heap.values > budget.state || log_position != wanted)
+        {
+            return Err(budget.refusal(heap, &view));
+        }
         let saved = if log_position == wanted {
             self.adopt(number, received, &view, &wanted).await.map(|()| Some(received.bytes))
         } else {
@@ -92,7 +99,13 @@ impl<R: Runtime> Installer<R> {
             image.map(|image| image.map(|image| image.sums.image_len()))
         };
         match saved {
-            Ok(bytes) => Ok(bytes.map(|bytes| Restored { view, log_position: wanted, bytes })),
+            Ok(_) if excess.is_some() => {
+                Ok(Some(Input::CheckpointTooLarge { draft: number, revision: view.keyspace.revision() }))
+            }
+            Ok(bytes) => Ok(bytes.map(|bytes| {
+                let restored = Some(Box::new(Restored { view, log_position: wanted, bytes }));
+                Input::CheckpointStaged { draft: number, restored }
+            })),
             Err(error) => {
                 // The disk may be full, and the next attempt needs the space.
                 self.writer.remove_failed(&wanted).await;
@@ -101,13 +114,18 @@ impl<R: Runtime> Installer<R> {
         }
     }
 
-    async fn load(&self, number: u64, received: &ReceivedSnapshot) -> Result<(View, LogPosition), String> {
+    async fn load(&self, number: u64, received: &ReceivedSnapshot) -> Result<(Option<Heap>, Loaded), String> {
         let (name, sums) = (temporary_path(number), received.sums.clone());
+        let present = self.latest_state.latest().view.heap();
+        let memory = self
+            .writer
+            .config
+            .memory
+            .map(|budget| budget.for_loading().saturating_sub(present.index + present.values));
         let loaded = async {
-            Image::open(&self.rt, &name, sums).await?.load(received.bytes, &self.writer.config).await
+            Image::open(&self.rt, &name, sums).await?.load(received.bytes, &self.writer.config, memory).await
         };
-        let loaded = loaded.await.map_err(|why| why.to_string())?;
-        Ok((loaded.view, loaded.log_position))
+        loaded.await.map_err(|why| why.to_string())
     }
 
     /// The image is synced already. Adds the other files and renames all.

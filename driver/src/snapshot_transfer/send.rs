@@ -1,7 +1,9 @@
 //! Streams a checkpoint from this member's disk to a peer.
 use super::PIECE_TIMEOUT;
 use crate::{
-    Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, StreamFailed, checkpoint_files as files,
+    Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, StreamFailed,
+    budget::Budgets,
+    checkpoint_files as files,
     latch::Latch,
     mailbox::Mailbox,
     meters::{Direction, Meters},
@@ -19,7 +21,7 @@ use std::{
     future::{Future, poll_fn},
     io,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::Poll,
 };
 
@@ -47,6 +49,7 @@ pub struct Sender<R: Runtime> {
     pub stopping: Latch,
     pub meters: Arc<Meters>,
     pub limits: Limits,
+    pub budgets: Arc<Budgets>,
 }
 
 enum Failed {
@@ -151,7 +154,7 @@ impl<R: Runtime> Sender<R> {
 
         let (tell, body) = pipe(self.limits.snapshot_pieces_ahead);
         let mut stream = pin!(self.rt.net().stream_to(message, skipped, body));
-        let mut feed = pin!(self.feed(image, &sums, skipped.bytes, tell));
+        let mut feed = pin!(self.feed(image, index, &sums, skipped.bytes, tell));
         poll_fn(|cx| {
             // If both fail, the disk's error is the cause.
             if let Poll::Ready(failed) = feed.as_mut().poll(cx) {
@@ -193,6 +196,7 @@ impl<R: Runtime> Sender<R> {
     async fn feed(
         &self,
         mut image: <R::Disk as Disk>::File,
+        index: u64,
         sums: &Sums,
         skipped: u64,
         tell: PipeIn,
@@ -209,6 +213,9 @@ impl<R: Runtime> Sender<R> {
             }
             bytes.advance(usize::try_from(skipped.saturating_sub(offset)).expect("it lies within a block"));
             while !bytes.is_empty() {
+                if index < self.budgets.releases_below.load(Relaxed) {
+                    return Failed::Broken("the disk needs the space of this checkpoint".to_string());
+                }
                 let piece = bytes.split_to(bytes.len().min(self.limits.snapshot_piece_bytes));
                 let begun = self.rt.now();
                 match within(&self.rt, PIECE_TIMEOUT, tell.push(piece)).await {

@@ -2,7 +2,7 @@
 use super::{Access, FileSystem, FileType, Metadata, OpenFile, text::describe};
 use crate::Level;
 use detcd_core::{
-    Line, SeededBugs,
+    Line, MemoryBudget, SeededBugs,
     checkpoint::{Image, Summing},
 };
 use std::{
@@ -21,6 +21,8 @@ pub struct Files<'a> {
     pub system: &'a dyn FileSystem,
     pub log: &'a (dyn Fn(Level, &Line) + Sync),
     pub bugs: SeededBugs,
+    /// A state that does not fit is refused.
+    pub memory: &'a (dyn Fn() -> Option<MemoryBudget> + Sync),
 }
 
 impl<'a> Deref for Files<'a> {

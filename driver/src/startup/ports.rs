@@ -3,7 +3,7 @@
 use crate::Versions;
 use bytes::Bytes;
 use detcd_archive::Scratch;
-use detcd_core::{ClusterId, Member, MemberId, Span};
+use detcd_core::{ClusterId, Member, MemberId, MemoryBudget, Span};
 use futures_util::future::BoxFuture;
 use std::{
     io,
@@ -34,8 +34,8 @@ pub trait FileSystem: Sync {
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>>;
     /// The bytes that this process may still write to the file system of a directory.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
-    /// A file without a name, on the file system of a directory.
-    fn scratch(&self, directory: &Path) -> io::Result<Box<dyn Scratch>>;
+    /// Files without names, on the file system of a directory.
+    fn scratch(&self, directory: &Path, memory: Option<MemoryBudget>) -> io::Result<Box<dyn Scratch>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! Reads the checkpoints and the WAL of a member that does not run.
 use super::{Access, Files, OpenFile, text::describe};
 use detcd_core::{
-    SeededBugs,
-    checkpoint::{Inspected, Inspector, Loaded, Loader, Located, Locator, Sink, Sums, Walk, snap},
+    SeededBugs, View,
+    checkpoint::{Inspected, Inspector, Loaded, Loader, Loading, Located, Locator, Sink, Sums, Walk, snap},
     config::COLD_FROM_BYTES,
+    store::Heap,
     wal::{Reader, Replayed, SegmentName, contiguous_segments},
 };
 use std::{
@@ -22,20 +23,36 @@ impl Files<'_> {
     }
 
     pub fn load(self, path: &Path) -> Result<Loaded, String> {
-        let (file, len) = self.open_with_len(path)?;
-        let mut loader = Loader::new(len, SeededBugs::NONE);
-        // The values of a large file may not fit into memory.
-        if len >= COLD_FROM_BYTES
-            && let Ok(image) = file.map()
-        {
-            loader = loader.with_image(image.into(), true);
-        }
-        feed(loader, &*file)?.finish().map_err(|damage| damage.to_string())
+        let mut loader = self.walk_state(path, |len| Loader::new(len, SeededBugs::NONE))?;
+        let (excess, loaded) = (loader.excess(), loader.finish().map_err(|damage| damage.to_string())?);
+        self.refuse_excess(excess, &loaded.view).map(|()| loaded)
     }
 
-    pub fn inspect(self, path: &Path) -> Result<Inspected, String> {
-        let (file, len) = self.open_with_len(path)?;
-        feed(Inspector::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
+    /// The outer error is damage, the inner one a lack of memory.
+    pub fn inspect(self, path: &Path) -> Result<Result<Inspected, String>, String> {
+        let mut inspector = self.walk_state(path, Inspector::new)?;
+        let (excess, found) = (inspector.excess(), inspector.finish().map_err(|damage| damage.to_string())?);
+        Ok(self.refuse_excess(excess, &found.loaded.view).map(|()| found))
+    }
+
+    fn walk_state<S: Sink + AsMut<Loading>>(
+        self,
+        path: &Path,
+        new: impl Fn(u64) -> Walk<S>,
+    ) -> Result<Walk<S>, String> {
+        let ((file, len), memory) = (self.open_with_len(path)?, (self.memory)());
+        let mut walk = new(len).within(memory.map(|budget| budget.for_loading()));
+        // The values of a large file may not fit into memory.
+        if (len >= COLD_FROM_BYTES || memory.is_some_and(|budget| len >= budget.hot))
+            && let Ok(image) = file.map()
+        {
+            walk = walk.with_image(image.into(), true);
+        }
+        feed(walk, &*file)
+    }
+
+    fn refuse_excess(self, excess: Option<Heap>, view: &View) -> Result<(), String> {
+        excess.zip((self.memory)()).map_or(Ok(()), |(heap, budget)| Err(budget.refusal(heap, view)))
     }
 
     /// The log position of a backend file, without reading its keys.
@@ -101,17 +118,17 @@ impl Files<'_> {
         Ok(!self.segments(folder)?.is_empty())
     }
 
-    /// Replays the whole WAL.
-    pub fn replay(self, folder: &Path) -> Result<Replayed, String> {
+    /// Verifies the whole WAL, and keeps the entries from index `from` on.
+    pub fn replay(self, folder: &Path, from: u64) -> Result<Replayed, String> {
         self.stat(folder).map_err(|error| describe("open", folder, &error))?;
         let segments = self.segments(folder)?;
         let whole = contiguous_segments(&segments);
-        let mut reader = Reader::new(SeededBugs::NONE);
+        let mut reader = Reader::new(SeededBugs::NONE).keeping_from(from);
         for segment in whole {
             let path = folder.join(segment.file_name());
             let is_last = whole.last() == Some(segment);
-            // The log may not fit into memory. Only its last segment can change.
-            let file = self.open(&path, Access::Read).ok().filter(|_| !is_last);
+            // The log may not fit into memory.
+            let file = self.open(&path, Access::Read).ok();
             let bytes = match file.and_then(|file| file.map().ok()) {
                 Some(mapped) => mapped,
                 None => self.read(&path).map_err(|error| describe("read", &path, &error))?.into(),

@@ -107,7 +107,8 @@ async fn newest(
 ) -> Result<Option<Restored>, String> {
     let (store, cluster) = (&*archive.store, ClusterId::of_members([me.id]));
     let by_hand = || format!("`etcdutl archive list {}` shows what it has", shell_word(&archive.location));
-    let mut scratch = fs.scratch(folder).map_err(|error| describe("create a file in", folder, &error))?;
+    let mut scratch =
+        fs.scratch(folder, (fs.memory)()).map_err(|error| describe("create a file in", folder, &error))?;
     let state =
         match restore(store, Request { cluster: Some(cluster), ..Request::default() }, &mut *scratch).await {
             Ok(state) => state,

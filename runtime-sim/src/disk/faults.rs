@@ -99,6 +99,7 @@ impl DiskContents {
     pub fn lose_power(&mut self, rng: &mut Rng) -> Loss {
         let mut loss = Loss::default();
         self.pages.unmap();
+        self.space.held.clear();
         let mut rng = (!self.knobs.loses_all_unsynced).then_some(rng);
         for content in &mut self.files {
             let promised = content.promised.take();
@@ -127,6 +128,7 @@ impl DiskContents {
     /// The process dies, but not the machine: the page cache stays, with some part of an append in flight.
     pub fn lose_process(&mut self, rng: &mut Rng) {
         self.pages.unmap();
+        self.space.held.clear();
         for content in &mut self.files {
             content.evict_dropped_pages();
             let Some(from) = content.appending_from.take() else { continue };

@@ -14,11 +14,13 @@ mod faults;
 mod flipped;
 mod pages;
 mod port;
+mod space;
 mod world;
 
 pub use faults::{Knobs, Loss};
 pub use flipped::Flip;
 pub use port::{SimDisk, SimFile};
+pub use space::Space;
 
 use bytes::Bytes;
 use std::{
@@ -98,6 +100,7 @@ pub struct DiskContents {
     /// Every folder that was ever created, except the root.
     folders: BTreeSet<String>,
     pub knobs: Knobs,
+    pub space: Space,
     /// Files whose synced data was damaged.
     damaged: BTreeSet<Inode>,
     /// A power loss took data that a sync had reported as durable.

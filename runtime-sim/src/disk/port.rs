@@ -7,7 +7,7 @@ use crate::{
     world::{Life, World, WorldHandle},
 };
 use bytes::Bytes;
-use detcd_driver::{Disk, File};
+use detcd_driver::{Disk, File, Usage};
 use std::{future::pending, io, sync::Arc};
 
 #[derive(Clone)]
@@ -19,11 +19,13 @@ pub struct SimDisk {
 pub struct SimFile {
     disk: SimDisk,
     inode: Inode,
+    holder: Arc<()>,
 }
 
 struct Mapped {
     bytes: Bytes,
     _life: Arc<()>,
+    _holder: Arc<()>,
 }
 
 impl AsRef<[u8]> for Mapped {
@@ -71,7 +73,8 @@ impl Disk for SimDisk {
     async fn open(&self, name: &str) -> io::Result<SimFile> {
         let inode =
             self.name_operation("open", name, |world, member| world.disk_mut(member).open(name)).await;
-        Ok(SimFile { disk: self.clone(), inode })
+        let holder = self.handle.enter(|world| world.disk_mut(self.life.member).hold(inode, name));
+        Ok(SimFile { disk: self.clone(), inode, holder })
     }
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
@@ -98,6 +101,12 @@ impl Disk for SimDisk {
             })
             .await;
         if found { Ok(()) } else { Err(not_found(name)) }
+    }
+
+    fn usage(&self, folder: &str) -> io::Result<Usage> {
+        self.handle
+            .enter(|world| world.disk(self.life.member).usage(folder))
+            .ok_or(io::ErrorKind::Unsupported.into())
     }
 
     async fn sync_dir(&self, folder: &str) -> io::Result<()> {
@@ -156,13 +165,19 @@ impl File for SimFile {
     }
 
     async fn map(&mut self) -> io::Result<Bytes> {
-        // Some file systems have no mapped files.
-        if self.disk.life.number.is_multiple_of(4) {
+        // Some file systems have no mapped files. A disk of a fixed size keeps its kind, on which a memory limit relies.
+        let SimDisk { handle, life } = &self.disk;
+        if life.number.is_multiple_of(4) && handle.enter(|world| world.disk(life.member).space.size.is_none())
+        {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let bytes = self.read_at(0, usize::MAX).await?;
         let bytes = self.disk.handle.enter(|world| world.map(self.disk.life.member, self.inode, bytes));
-        Ok(Bytes::from_owner(Mapped { bytes, _life: self.disk.life.mapped.clone() }))
+        Ok(Bytes::from_owner(Mapped {
+            bytes,
+            _life: self.disk.life.mapped.clone(),
+            _holder: self.holder.clone(),
+        }))
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {

@@ -22,7 +22,7 @@ impl World {
     pub(crate) fn append(&mut self, member: Slot, file: Inode, bytes: Bytes) -> io::Result<()> {
         let World { members, disk_rng, .. } = self;
         let disk = &mut members[member].disk;
-        let full = disk.knobs.full || disk.is_in_full_folder(file);
+        let full = disk.knobs.full || disk.is_in_full_folder(file) || disk.overflows(file, bytes.len());
         if full || disk_rng.permille(disk.knobs.append_fails_permille) {
             disk.fail_append(file, bytes, disk_rng);
             self.count(if full { "disk: full" } else { "disk: write failed" });

@@ -11,7 +11,7 @@ use crate::Rng;
 use bytes::Bytes;
 use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
 use std::{
-    io::{self, Cursor, ErrorKind},
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -267,8 +267,8 @@ impl FileSystem for MemoryFileSystem {
         Ok(if self.failed().is_some() { 0 } else { u64::MAX })
     }
 
-    fn scratch(&self, _: &Path) -> io::Result<Box<dyn Scratch>> {
-        Ok(Box::new(Cursor::new(Vec::new())))
+    fn scratch(&self, _: &Path, _: Option<detcd_core::MemoryBudget>) -> io::Result<Box<dyn Scratch>> {
+        Ok(Box::new(Vec::new()))
     }
 }
 

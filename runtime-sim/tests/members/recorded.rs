@@ -154,6 +154,13 @@ fn recordings_with_background_work_are_read() {
     }
 }
 
+/// A real server of layout 6 wrote it, under a memory limit: twelve values and several checkpoints.
+#[test]
+fn a_recording_with_budgets_is_read() {
+    let replayer = replayed(include_bytes!("layout-6.recording"));
+    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+}
+
 fn replayed(file: &[u8]) -> Replayer {
     let mut replayer = Replayer::open(&file.to_vec().into()).unwrap();
     let mut turns = 0;

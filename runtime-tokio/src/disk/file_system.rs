@@ -8,7 +8,6 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, symlink},
     path::{Path, PathBuf},
-    process,
     time::UNIX_EPOCH,
 };
 
@@ -79,16 +78,12 @@ impl FileSystem for OsFileSystem {
         Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
     }
 
-    fn scratch(&self, directory: &Path) -> io::Result<Box<dyn Scratch>> {
-        let mut number = 1_u64;
-        loop {
-            let path = directory.join(format!(".detcd-scratch-{}.{number}", process::id()));
-            match OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path) {
-                Ok(file) => return fs::remove_file(&path).map(|()| Box::new(file) as _),
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-                Err(error) => return Err(error),
-            }
-        }
+    fn scratch(
+        &self,
+        directory: &Path,
+        memory: Option<detcd_core::MemoryBudget>,
+    ) -> io::Result<Box<dyn Scratch>> {
+        Ok(Box::new(super::scratch::ScratchFiles::new(directory, memory)?))
     }
 }
 

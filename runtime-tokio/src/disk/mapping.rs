@@ -97,6 +97,22 @@ fn paths() -> MutexGuard<'static, [Option<PathBuf>; FILES_MAX]> {
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Takes the pages of all mapped files out of the resident set. They stay in the page cache.
+pub fn release_mapped_pages() {
+    // A mapping takes this lock between clearing its slot and unmapping.
+    let _paths = paths();
+    for slot in &SLOTS {
+        let end = slot.end.load(Ordering::Acquire);
+        if end > 0 {
+            let start = slot.start.load(Ordering::Acquire);
+            // SAFETY: the range is a live, read-only mapping of a file, so its content stays the same.
+            unsafe {
+                libc::madvise(ptr::with_exposed_provenance_mut(start), end - start, libc::MADV_DONTNEED)
+            };
+        }
+    }
+}
+
 /// Maps a whole file, which must not change any more.
 ///
 /// Errors: `Unsupported` for a file that is better read into memory; errors of the system.

@@ -6,6 +6,7 @@ use super::{
     Api, frames,
     front::{self, BoundedRequest},
     large,
+    unread::Holds,
 };
 use crate::codec::Codec;
 use bytes::Bytes;
@@ -95,7 +96,19 @@ impl<'a> Admitted<'a> {
         F: Future<Output = Result<S, Status>> + Send + 'a,
     {
         let api = self.api;
-        let handler = move |request| handler(api, request).map_ok(Response::new);
+        // These two hold a view, and pieces ahead of their client. The others wait for events.
+        let holds = match self.path().rsplit('/').next() {
+            Some("RangeStream") => 2 * api.node.config().max_request_bytes,
+            Some("Snapshot") => api.node.config().limits.range_slice_bytes,
+            _ => 0,
+        };
+        let handler = move |request| {
+            handler(api, request).map_ok(move |stream| {
+                let mut response = Response::new(stream);
+                response.extensions_mut().insert(Holds::Bytes(holds));
+                response
+            })
+        };
         boxed(front::server_streaming(self.bounded(), handler))
     }
 

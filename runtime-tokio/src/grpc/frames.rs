@@ -49,12 +49,13 @@ pub fn head(len: usize) -> [u8; HEAD] {
 }
 
 /// Reads a body to its end and returns its first message, still framed. One that arrives in one piece is not copied.
-pub async fn collect<B>(mut body: B) -> Result<Bytes, Status>
+/// A long one must be admitted with its length; the result of `admit` is held until it is complete.
+pub async fn collect<B, T>(mut body: B, admit: impl Fn(usize) -> Result<T, Status>) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let (mut first, mut whole) = (Bytes::new(), Vec::new());
+    let (mut first, mut whole, mut admitted) = (Bytes::new(), Vec::new(), None);
     while let Some(frame) = body.frame().await {
         // Trailers have no meaning in a request.
         let Ok(data) = frame.map_err(|error| Status::from_error(error.into()))?.into_data() else { continue };
@@ -65,6 +66,9 @@ where
                 keep_first(&mut whole, &first);
             }
             keep_first(&mut whole, &data);
+            if admitted.is_none() && whole.capacity() > super::unread::PIECE_BYTES {
+                admitted = Some(admit(whole.capacity())?);
+            }
         }
         // Most requests arrive in one part, and polling for another takes several locks.
         if body.is_end_stream() {
@@ -145,6 +149,10 @@ impl FrameScanner {
             }
         }
         None
+    }
+
+    pub fn is_between_messages(&self) -> bool {
+        self.head_len == 0 && self.rest == 0
     }
 
     /// Returns how many messages begin in the next bytes of the stream, and the bytes without headers.

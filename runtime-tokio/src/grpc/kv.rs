@@ -4,6 +4,7 @@ use super::{
     admitted::{Admitted, Answer, node},
     encoded, frames, status,
     stream::{ReplySender, ReplyStream, stream_from},
+    unread::{Holds, PIECE_BYTES},
 };
 use crate::{Tokio, workers};
 use detcd_driver::Node;
@@ -25,8 +26,12 @@ pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Stat
             return frames::frame(&node.range(request).await.map_err(status)?).map(Answer::Message);
         }
         let answer = node.range_encoded(request).await.map_err(status)?;
-        let body = encoded::range(node, answer)?;
-        Ok(Answer::Response(encoded::response(body)))
+        let held = answer.held_len();
+        let mut response = encoded::response(encoded::range(node, answer)?);
+        if held > PIECE_BYTES {
+            response.extensions_mut().insert(Holds::Bytes(held));
+        }
+        Ok(Answer::Response(response))
     }
 }
 

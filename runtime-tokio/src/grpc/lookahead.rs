@@ -105,7 +105,7 @@ mod tests {
             [whole.slice(..cut), whole.slice(cut..)].map(|part| Ok::<_, Infallible>(Frame::data(part)));
         let request = Request::post(format!("/etcdserverpb.KV/{method}"));
         let request = lookahead.note(request.body(StreamBody::new(stream::iter(parts))).unwrap());
-        assert_eq!(collect(request.into_body()).now_or_never().unwrap().unwrap(), whole);
+        assert_eq!(collect(request.into_body(), |_| Ok(())).now_or_never().unwrap().unwrap(), whole);
     }
 
     #[test]

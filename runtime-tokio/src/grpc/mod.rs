@@ -24,6 +24,7 @@ pub mod measure;
 mod slow;
 mod stream;
 mod table;
+mod unread;
 mod watch;
 
 pub use admission::CommonName;
@@ -44,6 +45,7 @@ use measure::{Call, Calls};
 use std::{future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
+use unread::Holds;
 
 /// A request may exceed `--max-request-bytes` by this much on the wire, as in etcd.
 pub(crate) const OVERHEAD_BYTES: usize = 512 * 1024;
@@ -82,7 +84,9 @@ impl Api {
         let is_collected = call.is_of_kv() && (is_plain || gzip.is_some_and(|gzip| gzip.of_request));
         async move {
             let body = if is_collected {
-                let mut frame = frames::collect(&mut body).await?;
+                let mut frame =
+                    frames::collect(&mut body, |len| self.node.admit_arrival(len as u64).map_err(status))
+                        .await?;
                 drop(body);
                 if !is_plain {
                     frame = Box::pin(gzip::inflate(frame, self.request_bytes_max)).await;
@@ -205,11 +209,17 @@ impl Services {
                 deadline::limit(deadline, answer).await
             };
             match answer {
-                Ok(Answer::Message(frame)) => call.reply(frame),
-                Ok(Answer::Response(response)) if call.is_stream() => {
-                    call.watch(deadline::limit_stream(deadline, response))
+                Ok(Answer::Message(frame)) => {
+                    let holds = Holds::Bytes(frame.len());
+                    unread::guard(&api.node, call.reply(frame), Some(holds))
                 }
-                Ok(Answer::Response(response)) => call.watch(response),
+                Ok(Answer::Response(mut response)) => {
+                    let holds = response.extensions_mut().remove();
+                    let response = unread::guard(&api.node, response, holds);
+                    let response =
+                        if call.is_stream() { deadline::limit_stream(deadline, response) } else { response };
+                    call.watch(response)
+                }
                 Err(status) => call.watch(status.into_http()),
             }
         });

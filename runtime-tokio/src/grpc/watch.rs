@@ -6,10 +6,11 @@ use super::{
     frames::{self, HEAD},
     measure::Call,
     status,
+    unread::Holds,
 };
 use crate::Tokio;
 use bytes::Bytes;
-use detcd_driver::{WatchReplies, WatchRequests};
+use detcd_driver::{WatchPart, WatchReplies, WatchRequests};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{WatchRequest, watch_request::RequestUnion},
@@ -41,9 +42,14 @@ pub async fn watch(call: Admitted<'_>) -> Result<Answer, Status> {
             .await;
     }
     let replies = open(call.api, call.into_messages())?;
+    let account = replies.replies.account();
     let (room, shared) = (USUAL_BYTES, Bytes::new());
     let body = EncodedReplies { replies, buffer: Vec::new(), room, shared, trailers: None, ended: false };
-    Ok(Answer::Response(encoded::response(Body::new(body))))
+    let mut response = encoded::response(Body::new(body));
+    if let Some(account) = account {
+        response.extensions_mut().insert(Holds::Events(account));
+    }
+    Ok(Answer::Response(response))
 }
 
 /// Opens a stream in the driver, and starts the task that forwards the client's requests.
@@ -139,13 +145,26 @@ impl EncodedReplies {
                 self.buffer.reserve(self.room);
             }
             let replies = &mut self.replies.replies;
-            if replies.encode_alike(&mut self.buffer, ALIKE_BYTES, SHARED_BYTES, frames::head) {
+            let part = replies.take_part();
+            if let Some(WatchPart::Events(events)) = part {
+                self.shared = events;
+                break;
+            }
+            if part.is_none()
+                && replies.encode_alike(&mut self.buffer, ALIKE_BYTES, SHARED_BYTES, frames::head)
+            {
                 continue;
             }
             let at = self.buffer.len();
             self.buffer.resize(at + HEAD, 0);
-            let shared = replies.encode(&mut self.buffer, SHARED_BYTES);
-            if let Err(why) = frames::set_head(&mut self.buffer, at, shared.len()) {
+            let (shared, announced) = match part {
+                Some(WatchPart::Head(head, events)) => {
+                    self.buffer.extend(head);
+                    (Bytes::new(), events)
+                }
+                _ => (replies.encode(&mut self.buffer, SHARED_BYTES), 0),
+            };
+            if let Err(why) = frames::set_head(&mut self.buffer, at, shared.len() + announced) {
                 self.buffer.truncate(at);
                 return Err(why);
             }
@@ -176,6 +195,9 @@ impl hyper::body::Body for EncodedReplies {
             if !this.buffer.is_empty() {
                 this.room = this.buffer.len();
                 return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.buffer).into()))));
+            }
+            if !this.shared.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.shared)))));
             }
             if this.trailers.is_none() {
                 return Poll::Pending;

@@ -1,5 +1,6 @@
 //! The checks of a run. They observe the world, and report violations.
 pub(crate) mod archive;
+pub(crate) mod budgets;
 pub mod checkers;
 pub(crate) mod epilogue;
 pub mod invariants;

@@ -32,7 +32,10 @@ impl Memory {
     pub fn budget(&self) -> Option<MemoryBudget> {
         self.budget.map(|budget| MemoryBudget {
             limit: Memory::PLENTY,
-            index: budget.index_bytes,
+            // Plans give the memory at rest, and a state must leave room for its deletion.
+            state: budget.index_bytes * 2,
+            writes: Memory::PLENTY,
+            unread: Memory::PLENTY,
             hot: budget.hot_bytes,
             log: budget.log_bytes,
             checkpoint_entries: budget.checkpoint_entries,

@@ -306,6 +306,8 @@ impl Events {
                 | Input::DiskFull
                 | Input::Spilled { .. }
                 | Input::MemoryTight { .. }
+                | Input::Pressure(_)
+                | Input::CheckpointTooLarge { .. }
                 | Input::CheckpointDone { .. }
                 | Input::CheckpointFailed { .. }
                 | Input::CheckpointSent { .. }

@@ -64,6 +64,10 @@ pub fn input(input: &Input) -> String {
         Input::Persisted { upto } => format!("write {upto} is durable"),
         Input::Spilled { cold: Some(cold) } => format!("a spill file has {} records", cold.len()),
         Input::Spilled { cold: None } => "a spill file has failed".to_owned(),
+        Input::Pressure(pressure) => format!("the governor decides {pressure:?}"),
+        Input::CheckpointTooLarge { draft, .. } => {
+            format!("snapshot {draft} is saved, and does not fit into memory")
+        }
         Input::MemoryTight { is_tight: true } => "the memory is tight".to_owned(),
         Input::MemoryTight { is_tight: false } => "the memory has room again".to_owned(),
         Input::Pace(pace) => {

@@ -26,7 +26,7 @@ use crate::{
     check::recovery::{ElectionPace, ProbePace},
     check::spec::{self, RaftSpec},
     check::stalls::{BoundedWork, NoElection},
-    check::startup,
+    check::{budgets, startup},
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
@@ -121,6 +121,12 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         let count = &mut |what| *outcome.counts.entry(what).or_default() += 1;
         if let Err(text) = startup::check(seed, options.bugs, count) {
             outcome.verdict = Verdict::Fail { checker: startup::CHECKER.into(), text };
+        } else if let Some(told) = budgets::check(seed, options.bugs, options.trace) {
+            outcome.counts.extend(told.counts);
+            if let Err(text) = told.result {
+                (outcome.verdict, outcome.text) =
+                    (Verdict::Fail { checker: budgets::CHECKER.into(), text }, told.transcript);
+            }
         }
     }
     check_history(&mut outcome, evidence.seen(compacts), options.trace, options.spec == SpecChecks::Only);

@@ -59,7 +59,7 @@ fn is_of_detcd(folder: &Path) -> bool {
 }
 
 fn defragment(snaps: &Path, path: &Path) -> Result<(), String> {
-    let found = FILES.inspect(path)?;
+    let found = FILES.inspect(path).flatten()?;
     if found.has_unknown_data {
         return Err(files::unknown_data(path));
     }

@@ -88,7 +88,7 @@ impl MigrateArgs {
         }
         let steps = steps(current, target).and_then(|steps| {
             if target < current {
-                check_log(&FILES.replay(&log_folder(folder))?, target)?;
+                check_log(&FILES.replay(&log_folder(folder), 0)?, target)?;
             }
             Ok(steps)
         });
@@ -153,10 +153,10 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
         Some(index) => {
             let path = snaps.join(snap::image_name(index));
             FILES.check_sums(&path, &snaps.join(snap::sums_name(index)))?;
-            FILES.inspect(&path)
+            FILES.inspect(&path).flatten()
         }
         None if FILES.has_backend(snaps) => {
-            files::check_content(backend).and_then(|()| FILES.inspect(backend))
+            files::check_content(backend).and_then(|()| FILES.inspect(backend).flatten())
         }
         None => unwritten_state(&snaps.with_file_name("wal")),
     }
@@ -165,7 +165,7 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
 /// The state before the log's first entry, for a member that has not written a checkpoint yet. Every server that starts on it
 /// reads the whole log. Its storage version is that of the cluster.
 fn unwritten_state(wals: &Path) -> Result<Inspected, String> {
-    let log = FILES.replay(wals)?;
+    let log = FILES.replay(wals, 0)?;
     if log.entries.first().is_none_or(|first| first.index != 1) {
         return Err("there is no checkpoint, and the log lacks its first entries".to_owned());
     }

@@ -73,6 +73,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
         Ok(utl) => utl,
         Err(error) => return refuse(line, &error),
     };
+    files::keep_resident_set_small();
     // Commands without an object to print ignore the format, as in etcdutl.
     let format = || Format::parse(&utl.write_out);
     let result = match utl.command {

@@ -47,6 +47,7 @@ impl StatusArgs {
         let found = FILES.inspect(path).map_err(|why| {
             Exit::error(format!("snapshot file integrity check failed. 1 errors found.\n{why}"))
         })?;
+        let found = found.map_err(Exit::error)?;
         files::check_end(path).map_err(Exit::error)?;
         let (hash, revision, size) = (found.hash, found.revision, found.size);
         let keys = found.loaded.view.keyspace.len();

@@ -290,7 +290,16 @@ impl Drop for Member {
 fn code_and_body(reply: &str) -> (u16, String) {
     let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((reply, ""));
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
-    (code, body.to_string())
+    if !head.to_lowercase().contains("transfer-encoding: chunked") {
+        return (code, body.to_string());
+    }
+    let (mut joined, mut rest) = (String::new(), body);
+    while let Some((len, chunk)) = rest.split_once("\r\n").filter(|(len, _)| *len != "0") {
+        let len = usize::from_str_radix(len, 16).unwrap();
+        joined.push_str(&chunk[..len]);
+        rest = &chunk[len + 2..];
+    }
+    (code, joined)
 }
 
 impl Member {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -25,16 +26,18 @@ const CLEAR_MAX: Duration = Duration::from_secs(60);
 type Measured = BTreeMap<&'static str, Vec<f64>>;
 
 /// A control group, and a program that starts a server in it.
-struct Limited {
+pub struct Limited {
     group: PathBuf,
-    launcher: PathBuf,
+    pub launcher: PathBuf,
 }
 
 impl Limited {
-    fn create(parent: &Path, etcd: &Path, folder: &Path) -> Result<Limited, String> {
-        let group = parent.join(format!("detcd-bench-{}", std::process::id()));
+    pub fn create(parent: &Path, etcd: &Path, folder: &Path) -> Result<Limited, String> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let group = parent.join(format!("detcd-bench-{}-{number}", std::process::id()));
         fs::create_dir(&group).map_err(|error| format!("{}: {error}", group.display()))?;
-        let limited = Limited { group, launcher: folder.join("launch") };
+        let limited = Limited { group, launcher: folder.join(format!("launch-{number}")) };
         limited.launch(etcd)?;
         Ok(limited)
     }
@@ -48,7 +51,7 @@ impl Limited {
             .map_err(|error| format!("{}: {error}", self.launcher.display()))
     }
 
-    fn set(&self, bytes: u64) -> Result<(), String> {
+    pub fn set(&self, bytes: u64) -> Result<(), String> {
         let files = ["memory.max", "memory.limit_in_bytes"].map(|name| self.group.join(name));
         let file = files.iter().find(|file| file.exists());
         let file = file.ok_or_else(|| format!("{} has no memory controller", self.group.display()))?;

@@ -5,7 +5,7 @@ pub mod generator;
 mod groups;
 pub mod instructions;
 mod learners;
-mod limits;
+pub mod limits;
 mod stalls;
 pub mod table;
 

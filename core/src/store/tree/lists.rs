@@ -29,6 +29,22 @@ pub(super) fn append<T>(list: &mut Vec<T>, more: Vec<T>) {
 /// Splits the list; both parts keep little spare capacity.
 pub(super) fn cut<T>(list: &mut Vec<T>, at: usize) -> Vec<T> {
     let right = list.split_off(at);
-    list.shrink_to((at / STEP + 1) * STEP);
+    trim(list);
     right
+}
+
+/// Removes a range and returns its first item.
+pub(super) fn remove_range<T>(list: &mut Vec<T>, range: core::ops::Range<usize>) -> Option<T> {
+    let first = list.drain(range).next();
+    trim(list);
+    first
+}
+
+fn trim<T>(list: &mut Vec<T>) {
+    if size_of::<T>() > 0 && list.capacity() > list.len() + 3 * STEP {
+        // mimalloc keeps the whole block of a list that shrinks by less than half.
+        let mut smaller = Vec::with_capacity((list.len() / STEP + 1) * STEP);
+        smaller.append(list);
+        *list = smaller;
+    }
 }

@@ -87,6 +87,10 @@ impl<K: Key, V> Tree<K, V> {
         Iter::items(&self.root, 0, self.measure.items)
     }
 
+    pub fn by_ranks(&self, ranks: core::ops::Range<usize>) -> Iter<'_, K, V> {
+        Iter::items(&self.root, ranks.start, ranks.end)
+    }
+
     /// The last entry before a cut.
     pub fn floor(&self, upto: impl Probe<K>) -> Option<(&K, &V)> {
         meter::records(1);
@@ -181,18 +185,33 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Removes the last entry before a cut.
     pub fn remove_floor(&mut self, upto: impl Probe<K>) -> Option<(K, V)> {
+        self.remove_in_leaf(&upto, 1)
+    }
+
+    /// Removes the last `count` entries before a cut, leaf by leaf.
+    pub fn remove_before(&mut self, upto: impl Probe<K>, count: usize) {
+        let left = self.len().saturating_sub(count);
+        while self.len() > left && self.remove_in_leaf(&upto, self.len() - left).is_some() {}
+    }
+
+    fn remove_in_leaf(&mut self, upto: &impl Probe<K>, most: usize) -> Option<(K, V)> {
         meter::records(1);
-        let removed = Node::remove(&mut self.root, &upto)?;
+        let removed = Node::remove(&mut self.root, upto, most)?;
         while let Some(child) = self.root.only_child() {
             self.root = child;
         }
-        self.measure = self.measure.minus(Measure::of(&removed.value));
+        self.measure = self.measure.minus(removed.measure);
         Some((removed.key, removed.value))
     }
 
     /// Visits the keys from this rank on, at most `most` and up to the end of their leaf, and returns their number.
     /// `equal` may return a key that is equal and points to other memory, which replaces the visited one.
-    pub fn replace_keys(&mut self, rank: usize, most: usize, equal: impl Fn(&K, &V) -> Option<K>) -> usize {
+    pub fn replace_keys(
+        &mut self,
+        rank: usize,
+        most: usize,
+        mut equal: impl FnMut(&K, &V) -> Option<K>,
+    ) -> usize {
         let (leaf, from) = self.root.select_item(rank);
         let keys = leaf.keys.iter().enumerate().skip(from).take(most);
         let visited = keys.len();

@@ -6,7 +6,7 @@
 use super::{
     Counted, Key, Probe,
     descent::Path,
-    lists::{append, copy_with_spare, cut, insert_at},
+    lists::{append, copy_with_spare, cut, insert_at, remove_range},
     search::{self, Before, Behind, Head},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
@@ -127,6 +127,8 @@ pub(super) struct Inserted<K: Key, V> {
 pub(super) struct Removed<K, V> {
     pub key: K,
     pub value: V,
+    /// Of all removed entries; `key` and `value` are the first.
+    pub measure: Measure,
     /// The new first key of the subtree, if the old one was removed and entries are left.
     first: Option<K>,
 }
@@ -430,22 +432,24 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         }
     }
 
-    /// Removes the last entry before the cut.
-    pub fn remove(this: &mut Arc<Self>, upto: &impl Probe<K>) -> Option<Removed<K, V>> {
+    /// Removes the last entries before the cut: at most `most`, and from one leaf.
+    pub fn remove(this: &mut Arc<Self>, upto: &impl Probe<K>, most: usize) -> Option<Removed<K, V>> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
-                let at = leaf.cut(upto).checked_sub(1)?;
-                let key = leaf.keys.remove(at);
-                let value = leaf.values.remove(at);
-                leaf.heads.remove(at);
+                let end = leaf.cut(upto);
+                let at = end.saturating_sub(most);
+                let measure = leaf.values[at..end].iter().map(Measure::of).reduce(Measure::plus)?;
+                let key = remove_range(&mut leaf.keys, at..end)?;
+                let value = remove_range(&mut leaf.values, at..end)?;
+                remove_range(&mut leaf.heads, at..end);
                 let first = if at == 0 { leaf.keys.first().cloned() } else { None };
-                Some(Removed { key, value, first })
+                Some(Removed { key, value, measure, first })
             }
             Node::Branch(branch) => {
                 let at = branch.child_at(upto);
                 let child = &mut branch.children[at];
-                let mut removed = Node::remove(&mut child.node, upto)?;
-                child.measure = child.measure.minus(Measure::of(&removed.value));
+                let mut removed = Node::remove(&mut child.node, upto, most)?;
+                child.measure = child.measure.minus(removed.measure);
                 let width = child.node.width();
                 if at > 0
                     && let Some(first) = removed.first.take()

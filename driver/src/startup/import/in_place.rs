@@ -70,8 +70,8 @@ fn is_of_etcd(fs: Files, member: &Path) -> Result<bool, String> {
         // A restore, an import or a migration created the file, and etcd has not run since.
         return Ok(false);
     }
-    let Ok(log) = fs.replay(&wals) else { return Ok(false) };
     let held = located.as_ref().map_or(0, |located| located.index);
+    let Ok(log) = fs.replay(&wals, held) else { return Ok(false) };
     let has_newer_checkpoint = log.starts().any(|start| {
         let has = |name: String| fs.exists(snaps.join(name));
         start.index > held
@@ -102,6 +102,7 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     fs.log(Level::Info, Line::new("importing etcd data").text("data-dir", &dir));
     let (old_snaps, old_wals) = (member.join("snap"), member.join("wal"));
     let source = read(fs, &old_snaps, &old_wals)?;
+    source.require_memory(fs)?;
     let index = source.index();
     let others = host.versions(&source.members_too_old(), Asker::Founder).await;
     if others

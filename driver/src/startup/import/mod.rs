@@ -11,7 +11,7 @@ use super::{
 };
 use crate::Level;
 use detcd_core::{
-    Line, Member, SeededBug,
+    Line, Member, MemoryBudget, SeededBug,
     checkpoint::{Image, Loaded, MemberFiles, adopt, is_v2_write, snap},
     version::{PEER_MIN, Version},
     wal::Replayed,
@@ -40,7 +40,12 @@ pub fn read(fs: Files, snaps: &Path, wals: &Path) -> Result<StoppedMember, Strin
             backend.display()
         )
     })?;
-    let replayed = fs.replay(wals)?;
+    // The members and the v2 store are complete in a .snap file, so no entry before it matters.
+    let held =
+        if fs.has_own_backend(snaps) { fs.locate(&backend).map_or(0, |located| located.index) } else { 0 };
+    let from = newest_snapshot(Files { log: &|_, _| {}, ..fs }, snaps, held)?
+        .map_or(0, |snapshot| snapshot.metadata.index);
+    let replayed = fs.replay(wals, from)?;
     let loaded = newest_state(fs, snaps, &replayed)?;
     let newest = newest_snapshot(fs, snaps, loaded.log_position.index)?;
     let document = newest.as_ref().and_then(|snapshot| snapshot.data.as_deref());
@@ -78,6 +83,15 @@ impl StoppedMember {
         }
         let members = self.founding.view.members.iter();
         members.filter(|member| member.id.0 != self.me).cloned().collect()
+    }
+
+    /// Fails if the member would raise NOSPACE at its first write, which would stop the whole cluster.
+    fn require_memory(&self, fs: Files) -> Result<(), String> {
+        let view = &self.founding.view;
+        let need = MemoryBudget::need(view.heap(), view.members.len() > 1);
+        (fs.memory)()
+            .filter(|budget| need >= budget.state)
+            .map_or(Ok(()), |budget| Err(budget.refusal(view.heap(), view)))
     }
 
     /// Writes a new data directory.

@@ -299,9 +299,8 @@ fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
         return Ok(());
     }
     // The start itself reports damage.
-    let (Ok(Located { index, term, .. }), Ok(replayed)) = (fs.locate(&backend), fs.replay(log)) else {
-        return Ok(());
-    };
+    let Ok(Located { index, term, .. }) = fs.locate(&backend) else { return Ok(()) };
+    let Ok(replayed) = fs.replay(log, index) else { return Ok(()) };
     let is_restored = fs.exists(snaps.join(snap::file_name(term, index)));
     let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
     // Newer checkpoints let the log drop the mark together with the entries around it.

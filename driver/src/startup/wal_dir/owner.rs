@@ -171,6 +171,6 @@ fn is_unused_copy(fs: Files, data_dir: &Path, log: &Path) -> Option<bool> {
         return Some(false);
     }
     // The log of a restore is made with its data directory, and free until a member starts.
-    let restored = fs.replay(log).ok().and_then(|log| Some(log.restored?.index < log.last_index()));
+    let restored = fs.replay(log, u64::MAX).ok().and_then(|log| Some(log.restored?.index < log.last_index()));
     Some(restored.unwrap_or(is_older))
 }

@@ -53,7 +53,7 @@ where
     }
     let (head, body) = services.call_until(deadline, None, request).await.into_parts();
     refused(&head.headers)?;
-    Ok(Replies { body, data: Bytes::new(), head: Vec::new(), missing: 0, parts: Vec::new(), ended: false })
+    Ok(Replies { body, data: Bytes::new(), head: Vec::new(), missing: 0, ended: false })
 }
 
 /// Returns the error status in headers or trailers, if any.
@@ -64,38 +64,33 @@ fn refused(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// An encoded message in the chunks of its body. Joining those of a large message is work for a worker.
-pub struct Reply(pub Vec<Bytes>);
-
-impl Reply {
-    pub fn len(&self) -> usize {
-        self.0.iter().map(Bytes::len).sum()
-    }
-
-    pub fn join(mut self) -> Bytes {
-        if self.0.len() == 1 { self.0.remove(0) } else { self.0.concat().into() }
-    }
+/// The next bytes of an encoded message.
+pub struct Part {
+    pub bytes: Bytes,
+    /// The bytes of the message that follow.
+    pub missing: usize,
 }
+
+const PART_BYTES: usize = 64 << 10;
 
 /// The responses, still encoded.
 pub struct Replies {
     body: Body,
     /// The rest of the current chunk.
     data: Bytes,
-    /// The received header and parts of the current message. `missing` counts once the header is complete.
+    /// The received header of the current message. `missing` counts once the header is complete.
     head: Vec<u8>,
-    parts: Vec<Bytes>,
     missing: usize,
     ended: bool,
 }
 
 impl Replies {
-    /// The next message; `None` after a successful end. An error is the last item.
-    pub async fn next(&mut self) -> Option<Result<Reply, Status>> {
+    /// The next part; `None` after a successful end. An error is the last item.
+    pub async fn next(&mut self) -> Option<Result<Part, Status>> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Reply, Status>>> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
         if self.ended {
             return Poll::Ready(None);
         }
@@ -104,10 +99,10 @@ impl Replies {
         next
     }
 
-    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Reply, Status>>> {
+    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
         loop {
-            if let Some(message) = self.whole() {
-                return Poll::Ready(Some(Ok(message)));
+            if let Some(part) = self.take_part() {
+                return Poll::Ready(Some(Ok(part)));
             }
             let frame = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
                 None => return Poll::Ready(None),
@@ -123,18 +118,17 @@ impl Replies {
         }
     }
 
-    /// Takes a complete message. The services do not compress in-process calls, so the flag byte is zero.
-    fn whole(&mut self) -> Option<Reply> {
+    /// The services do not compress in-process calls, so the flag byte is zero.
+    fn take_part(&mut self) -> Option<Part> {
         if self.head.len() < HEAD {
             self.head.extend(self.data.split_to(self.data.len().min(HEAD - self.head.len())));
             self.missing = self.head.get(1..HEAD)?.get_u32() as usize;
         }
-        let part = self.data.split_to(self.data.len().min(self.missing));
-        self.missing -= part.len();
-        self.parts.extend(Some(part).filter(|part| !part.is_empty()));
-        (self.missing == 0).then(|| {
+        let bytes = self.data.split_to(self.data.len().min(self.missing).min(PART_BYTES));
+        self.missing -= bytes.len();
+        if self.missing == 0 {
             self.head.clear();
-            Reply(std::mem::take(&mut self.parts))
-        })
+        }
+        (self.missing == 0 || !bytes.is_empty()).then_some(Part { bytes, missing: self.missing })
     }
 }

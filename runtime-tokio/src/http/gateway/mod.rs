@@ -10,18 +10,20 @@ pub mod socket;
 mod streams;
 
 use crate::{
-    grpc::{Services, api},
+    grpc::{Services, api, status},
     percent, workers,
 };
 use bytes::Bytes;
-use call::Replies;
 use error::{error, error_line, http_status, typed};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
 use json::{NoObject, Objects, SizeMax};
 use prost_reflect::MethodDescriptor;
+use sliced_json::Slices;
 use std::net::IpAddr;
-use streams::{Lines, RequestBody, Requests};
+use streams::{RequestBody, Requests};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
 
@@ -34,6 +36,11 @@ const JSON_EXPANSION: usize = 8;
 /// Values in a JSON request that are always accepted, and how many more for each operation that a transaction may have.
 const VALUES: usize = 128 * 1024;
 const VALUES_OF_OPERATION: usize = 16;
+
+/// A longer response is sent while it is converted, without `Content-Length`.
+const BUFFERED_BYTES: usize = 64 << 10;
+/// The copies of a request between its JSON and its log entry.
+const REQUEST_COPIES: u64 = 3;
 
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// grpc-gateway forwards the content type of the inner call; a failed call has none.
@@ -105,7 +112,15 @@ async fn start_call<B: RequestBody>(
         let requests = Requests::new(body, method.input(), json_max);
         call::call(services, caller, method, metadata, requests, deadline).await
     } else {
-        let body = first(body, json_max).await?;
+        let (mut admitted, mut received) = (Vec::new(), 0);
+        let body = first(body, json_max, |len| {
+            received += len;
+            if received > BUFFERED_BYTES {
+                admitted.push(services.node().admit_arrival(REQUEST_COPIES * len as u64).map_err(status)?);
+            }
+            Ok(())
+        })
+        .await?;
         let message = match body.iter().all(u8::is_ascii_whitespace) {
             true => Bytes::new(),
             false => {
@@ -115,25 +130,36 @@ async fn start_call<B: RequestBody>(
             }
         };
         let frame = Full::new(call::frame(&message));
+        drop((message, admitted));
         call::call(services, caller, method, metadata, frame, deadline).await
     };
+    let slices = replies.map(|replies| sliced_json::convert(method.output(), replies));
     if method.is_server_streaming() {
-        return Ok(stream(method, replies).await);
+        return Ok(stream(slices).await);
     }
-    let mut replies = replies?;
-    let message = match replies.next().await {
-        Some(message) => message?,
-        None => return Err(Status::internal("the call ended without an answer")),
-    };
-    // The final status decides whether the call succeeded.
-    replies.next().await.transpose()?;
-    let json = sliced_json::convert(method.output(), message, |json| json).await;
-    let json = json.map_err(Status::internal)?;
-    Ok(with_inner_type(typed(StatusCode::OK, Body::new(Full::from(json)))))
+    Ok(with_inner_type(typed(StatusCode::OK, unary(slices?).await?)))
+}
+
+/// The final status decides whether a call succeeded. After the beginning of a long response, a failure breaks the connection.
+async fn unary(mut slices: Slices) -> Result<Body, Status> {
+    let mut json = Vec::new();
+    while json.len() < BUFFERED_BYTES {
+        match slices.try_next().await? {
+            Some(slice) => json.extend(slice.json),
+            None if json.is_empty() => return Err(Status::internal("the call ended without an answer")),
+            None => return Ok(Body::new(Full::<Bytes>::from(json))),
+        }
+    }
+    let all = stream::iter([Ok(json)]).chain(slices.map_ok(|slice| slice.json));
+    Ok(Body::new(StreamBody::new(all.map_ok(|json| Frame::data(Bytes::from(json))))))
 }
 
 /// The first JSON object of a body, or the whole body if there is none. Does not wait for what follows the object.
-async fn first<B: RequestBody>(mut body: B, max: SizeMax) -> Result<Vec<u8>, Status> {
+async fn first<B: RequestBody>(
+    mut body: B,
+    max: SizeMax,
+    mut admit: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<Vec<u8>, Status> {
     let mut objects = Objects::default();
     loop {
         match objects.next(max) {
@@ -148,6 +174,7 @@ async fn first<B: RequestBody>(mut body: B, max: SizeMax) -> Result<Vec<u8>, Sta
             None => return Ok(objects.into_rest()),
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
+                    admit(data.len())?;
                     objects.push(data);
                 }
             }
@@ -157,7 +184,7 @@ async fn first<B: RequestBody>(mut body: B, max: SizeMax) -> Result<Vec<u8>, Sta
 }
 
 /// Waits for the first message, as the HTTP status depends on it.
-async fn stream(method: &MethodDescriptor, replies: Result<Replies, Status>) -> Response<Body> {
+async fn stream(replies: Result<Slices, Status>) -> Response<Body> {
     let first = match replies {
         Ok(mut replies) => match replies.next().await {
             None => return Response::new(Body::empty()),
@@ -166,9 +193,10 @@ async fn stream(method: &MethodDescriptor, replies: Result<Replies, Status>) -> 
         Err(status) => Err(status),
     };
     match first {
-        Ok((first, replies)) => {
-            with_inner_type(typed(StatusCode::OK, Body::new(Lines::new(method.output(), first, replies))))
-        }
+        Ok((first, replies)) => with_inner_type(typed(
+            StatusCode::OK,
+            Body::new(StreamBody::new(streams::lines(stream::iter([Ok(first)]).chain(replies)))),
+        )),
         Err(status) => {
             let line = error_line(&status);
             typed(http_status(status.code()), Body::new(Full::new(line)))

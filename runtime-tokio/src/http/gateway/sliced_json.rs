@@ -1,99 +1,128 @@
-//! Converts a large response to JSON on a worker, field by field.
-//!
-//! Converted as a whole, it could not be cancelled, and its dynamic message would need many times its size.
-use super::{call::Reply, json};
-use crate::{Running, workers};
-use bytes::{Buf as _, Bytes};
-use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
+//! Converts responses to JSON while they arrive, field by field, so that a large response never is in memory as a whole.
+use super::{
+    call::{Part, Replies},
+    json,
+};
+use crate::workers;
+use bytes::{Buf as _, BytesMut};
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
-use tokio::task::yield_now;
+use tonic::Status;
 
-/// Messages up to this length are converted in one piece, and a worker yields after writing as many bytes.
+/// Messages up to this length are converted in one piece, on the serving thread.
 const SLICE_BYTES: usize = 16 * 1024;
 
-/// The result of [`json::from_wire`], with `finish` applied to it.
-pub async fn convert(
-    message: MessageDescriptor,
-    reply: Reply,
-    finish: fn(Vec<u8>) -> Vec<u8>,
-) -> Result<Bytes, String> {
-    let is_short = reply.len() <= SLICE_BYTES;
-    let conversion = async move {
-        let mut writer = Writer { json: Vec::new(), yielded_at: 0 };
-        writer = writer.write(message, reply.join()).await?;
-        Ok(workers::share(finish(writer.json)))
+/// The next bytes of a response as JSON. They end between two values.
+pub struct Slice {
+    pub json: Vec<u8>,
+    pub is_last: bool,
+}
+
+/// An error is the last item.
+pub type Slices = BoxStream<'static, Result<Slice, Status>>;
+
+pub fn convert(message: MessageDescriptor, replies: Replies) -> Slices {
+    let next = |(mut replies, mut writer): (Replies, Writer)| async move {
+        let Some(part) = replies.next().await.transpose()? else { return Ok(None) };
+        let (is_last, is_short) = (part.missing == 0, writer.wire.len() + part.bytes.len() < SLICE_BYTES);
+        let conversion = async move { (writer.write(&part), writer) };
+        let (json, writer) = if is_short { conversion.await } else { workers::run(conversion).await };
+        Ok(Some((Slice { json: json.map_err(Status::internal)?, is_last }, (replies, writer))))
     };
-    if is_short { conversion.await } else { workers::run(conversion).await }
+    stream::try_unfold((replies, Writer::new(message)), next).boxed()
 }
 
 struct Writer {
-    json: Vec<u8>,
-    /// The length of `json` at the last yield.
-    yielded_at: usize,
+    message: MessageDescriptor,
+    /// The bytes that have arrived and are not converted.
+    wire: BytesMut,
+    /// The large messages that have begun, the innermost last.
+    open: Vec<Open>,
+}
+
+struct Open {
+    message: MessageDescriptor,
+    missing: usize,
+    /// The number of its last field, and whether that is a list.
+    last: Option<(u32, bool)>,
 }
 
 impl Writer {
-    /// Relies on what the member's encoders do: the entries of a list follow each other.
-    fn write(mut self, message: MessageDescriptor, mut wire: Bytes) -> Running<Result<Writer, String>> {
-        Box::pin(async move {
-            if wire.len() <= SLICE_BYTES {
-                self.json.extend(json::from_wire(&message, wire)?);
-                return Ok(self);
+    fn new(message: MessageDescriptor) -> Writer {
+        Writer { message, wire: BytesMut::new(), open: Vec::new() }
+    }
+
+    fn write(&mut self, part: &Part) -> Result<Vec<u8>, String> {
+        self.wire.extend_from_slice(&part.bytes);
+        let mut json = Vec::new();
+        if self.open.is_empty() {
+            let missing = self.wire.len() + part.missing;
+            if missing <= SLICE_BYTES {
+                return if part.missing > 0 {
+                    Ok(json)
+                } else {
+                    json::from_wire(&self.message, self.wire.split().freeze())
+                };
             }
-            let mut separator = b'{';
-            while !wire.is_empty() {
-                let (number, _) = first_field(&wire)?;
-                let field = message.get_field(number).ok_or("the response has an unknown field")?;
-                self.json.push(std::mem::replace(&mut separator, b','));
-                match field.kind() {
-                    Kind::Message(inner) if !field.is_map() => {
-                        self.json.extend(format!("\"{}\":", field.name()).bytes());
-                        let mut before = field.is_list().then_some(b'[');
-                        while let Some(mut entry) = take_field(&mut wire, number)? {
-                            decode_key(&mut entry).and_then(|_| decode_varint(&mut entry)).map_err(text)?;
-                            self.json.extend(before.replace(b','));
-                            self = self.write(inner.clone(), entry).await?;
-                            if self.json.len() - self.yielded_at >= SLICE_BYTES {
-                                self.yielded_at = self.json.len();
-                                yield_now().await;
-                            }
-                        }
-                        self.json.extend(field.is_list().then_some(b']'));
-                    }
-                    _ => {
-                        let mut run = wire.clone();
-                        while take_field(&mut wire, number)?.is_some() {}
-                        run.truncate(run.len() - wire.len());
-                        let object = json::from_wire(&message, run)?;
-                        self.json.extend(&object[1..object.len() - 1]);
-                    }
-                }
+            self.open.push(Open { message: self.message.clone(), missing, last: None });
+        }
+        while self.write_field(&mut json)? {}
+        if part.missing == 0 {
+            // An idle watch keeps no buffer.
+            self.wire = BytesMut::new();
+        }
+        Ok(json)
+    }
+
+    /// False if more bytes are needed. Relies on what the member's encoders do: the entries of a list follow each other.
+    fn write_field(&mut self, json: &mut Vec<u8>) -> Result<bool, String> {
+        let Some(open) = self.open.last_mut() else { return Ok(false) };
+        let end_of_list = open.last.is_some_and(|(_, is_list)| is_list).then_some(b']');
+        if open.missing == 0 {
+            json.extend(end_of_list.into_iter().chain([b'}']));
+            return Ok(self.open.pop().is_some());
+        }
+        let Some((number, head, len)) = first_field(&self.wire) else { return Ok(false) };
+        let field = open.message.get_field(number).ok_or("the response has an unknown field")?;
+        let inner = if let Kind::Message(inner) = field.kind() { Some(inner) } else { None };
+        let is_large = inner.is_some() && len > SLICE_BYTES;
+        if !is_large && self.wire.len() < head + len {
+            return Ok(false);
+        }
+        open.missing -= head + len;
+        let name = format!("\"{}\":{}", field.name(), if field.is_list() { "[" } else { "" });
+        match open.last.replace((number, field.is_list())) {
+            Some((last, _)) if last == number => json.push(b','),
+            last => {
+                json.extend(end_of_list.into_iter().chain([last.map_or(b'{', |_| b',')]).chain(name.bytes()))
             }
-            self.json.push(b'}');
-            Ok(self)
-        })
+        }
+        let Some(message) = inner else {
+            let object = json::from_wire(&open.message, self.wire.split_to(head + len).freeze())?;
+            let value = object.get(1 + name.len()..object.len() - 1 - usize::from(field.is_list()));
+            json.extend(value.ok_or("the response has a field with its default")?);
+            return Ok(true);
+        };
+        self.wire.advance(head);
+        if is_large {
+            self.open.push(Open { message, missing: len, last: None });
+        } else {
+            json.extend(json::from_wire(&message, self.wire.split_to(len).freeze())?);
+        }
+        Ok(true)
     }
 }
 
-/// The number of the first field, and its length with its key.
-fn first_field(wire: &[u8]) -> Result<(u32, usize), String> {
+/// The number of the first field, the bytes before its content, and the length of that. A number has no content.
+fn first_field(wire: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = wire;
-    let (number, kind) = decode_key(&mut rest).map_err(text)?;
-    skip_field(kind, number, &mut rest, DecodeContext::default()).map_err(text)?;
-    Ok((number, wire.len() - rest.remaining()))
-}
-
-/// Splits off the first field if it has this number.
-fn take_field(wire: &mut Bytes, number: u32) -> Result<Option<Bytes>, String> {
-    if wire.is_empty() {
-        return Ok(None);
-    }
-    let (first, len) = first_field(wire)?;
-    Ok((first == number).then(|| wire.split_to(len)))
-}
-
-fn text(error: prost::DecodeError) -> String {
-    error.to_string()
+    let (number, kind) = decode_key(&mut rest).ok()?;
+    let len = match kind {
+        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        _ => skip_field(kind, number, &mut rest, DecodeContext::default()).ok().map(|()| 0)?,
+    };
+    Some((number, wire.len() - rest.len(), len))
 }
 
 #[cfg(test)]
@@ -109,8 +138,8 @@ mod tests {
         mvccpb::KeyValue,
     };
 
-    #[tokio::test]
-    async fn the_json_equals_that_of_one_piece() {
+    #[test]
+    fn the_json_equals_that_of_one_piece() {
         let pair =
             |len| KeyValue { key: "k".into(), value: vec![7; len].into(), lease: -1, ..Default::default() };
         let header = Some(ResponseHeader::default());
@@ -130,9 +159,16 @@ mod tests {
             ("etcdserverpb.Lease", "LeaseTimeToLive", lease.encode_to_vec()),
         ] {
             let output = api::method(service, method).unwrap().output();
-            let reply = Reply(wire.chunks(1000).map(Bytes::copy_from_slice).collect());
-            let expected = json::from_wire(&output, wire.into()).unwrap();
-            assert!(convert(output, reply, |json| json).await.unwrap() == expected, "{method}");
+            let expected = json::from_wire(&output, wire.clone().into()).unwrap();
+            let mut writer = Writer::new(output);
+            for len in [1, 1000, usize::MAX] {
+                let (mut rest, mut json) = (bytes::Bytes::from(wire.clone()), Vec::new());
+                while !rest.is_empty() || json.is_empty() {
+                    let bytes = rest.split_to(len.min(rest.len()));
+                    json.extend(writer.write(&Part { bytes, missing: rest.len() }).unwrap());
+                }
+                assert!(json == expected, "{method} in parts of {len}");
+            }
         }
     }
 }

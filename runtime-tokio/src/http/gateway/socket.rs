@@ -157,8 +157,9 @@ async fn send(
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         waiting.extend_from_slice(&data);
-        while let Some(end) = waiting.iter().position(|byte| *byte == b'\n') {
-            line(&waiting.split_to(end + 1), replies).await?;
+        // No frame has parts of two lines.
+        if data.ends_with(b"\n") {
+            line(&std::mem::take(&mut waiting), replies).await?;
         }
     }
     line(&waiting, replies).await

@@ -1,16 +1,15 @@
 //! Streaming calls of the gateway: JSON objects become gRPC frames, responses become lines of JSON.
 use super::{
-    call::{Replies, Reply, frame},
+    call::frame,
     error::error_line,
     json::{self, Objects, SizeMax},
-    sliced_json,
+    sliced_json::Slice,
 };
-use crate::Running;
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
 use hyper::body::{Body, Frame};
 use prost_reflect::MessageDescriptor;
 use std::{
-    convert::Infallible,
     error::Error,
     pin::Pin,
     task::{Context, Poll, ready},
@@ -86,56 +85,19 @@ impl<B: RequestBody> Body for Requests<B> {
     }
 }
 
-/// Responses as lines of JSON. An error is the last line.
-pub struct Lines {
-    message: MessageDescriptor,
-    first: Option<Reply>,
-    replies: Replies,
-    /// The conversion of the next response to JSON, while it runs.
-    line: Option<Running<Result<Bytes, Status>>>,
-    ended: bool,
-}
-
-impl Lines {
-    pub fn new(message: MessageDescriptor, first: Reply, replies: Replies) -> Lines {
-        Lines { message, first: Some(first), replies, line: None, ended: false }
-    }
-}
-
-impl Body for Lines {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let this = &mut *self;
-        if this.ended {
-            return Poll::Ready(None);
+/// Responses as lines of JSON. An error is the last line; within a line, it breaks the connection.
+pub fn lines(
+    slices: impl Stream<Item = Result<Slice, Status>>,
+) -> impl Stream<Item = Result<Frame<Bytes>, Status>> {
+    let mut is_first = true;
+    slices.map(move |slice| match slice {
+        Ok(Slice { json, is_last }) => {
+            let begin: &[u8] = if std::mem::replace(&mut is_first, is_last) { br#"{"result":"# } else { b"" };
+            Ok(Frame::data(
+                [begin, &json::escape_markup(json), if is_last { b"}\n" } else { b"" }].concat().into(),
+            ))
         }
-        let line = match &mut this.line {
-            Some(line) => line,
-            None => {
-                let reply = match this.first.take() {
-                    Some(first) => Some(Ok(first)),
-                    None => ready!(this.replies.poll_next(context)),
-                };
-                let Some(reply) = reply else { return Poll::Ready(None) };
-                this.line.insert(Box::pin(next_line(this.message.clone(), reply)))
-            }
-        };
-        let line = ready!(line.as_mut().poll(context));
-        this.line = None;
-        let line = line.unwrap_or_else(|status| {
-            this.ended = true;
-            error_line(&status)
-        });
-        Poll::Ready(Some(Ok(Frame::data(line))))
-    }
-}
-
-async fn next_line(message: MessageDescriptor, reply: Result<Reply, Status>) -> Result<Bytes, Status> {
-    let line = |json| [&br#"{"result":"#[..], &json::escape_markup(json), b"}\n"].concat();
-    sliced_json::convert(message, reply?, line).await.map_err(Status::internal)
+        Err(status) if is_first => Ok(Frame::data(error_line(&status))),
+        Err(status) => Err(status),
+    })
 }

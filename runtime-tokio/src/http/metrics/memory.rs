@@ -1,4 +1,4 @@
-//! Metrics of the memory limit, which etcd lacks.
+//! Metrics of the memory limit and the disk budget, which etcd lacks.
 use super::family::Families;
 use crate::Tokio;
 use detcd_driver::Node;
@@ -17,13 +17,38 @@ pub fn add(families: &mut Families, node: &Node<Tokio>) {
     );
     families.gauge(
         "etcd_server_memory_index_bytes",
-        "An estimate of the memory that keys and revisions need.",
-        node.latest().view.keyspace.index_bytes() as f64,
+        "An estimate of the memory that keys, revisions and leases can come to need.",
+        meters.memory_needed.get() as f64,
     );
     families.gauge(
         "etcd_server_memory_index_limit_bytes",
         "The memory for keys and revisions at which this member raises NOSPACE; 0 for none.",
-        budget.map_or(0, |budget| budget.index) as f64,
+        budget.map_or(0, |budget| budget.state) as f64,
+    );
+    for (name, help, bytes) in [
+        (
+            "etcd_server_memory_unread_bytes",
+            "Large responses and watch events that clients have not read.",
+            node.unread().bytes(),
+        ),
+        (
+            "etcd_disk_budget_used_bytes",
+            "The files of this member, with those that have no name.",
+            meters.disk_used.get(),
+        ),
+        ("etcd_disk_budget_capacity_bytes", "Those files plus the free space.", meters.disk_capacity.get()),
+        (
+            "etcd_disk_budget_needed_bytes",
+            "The capacity below which the data does not fit.",
+            meters.disk_needed.get(),
+        ),
+    ] {
+        families.gauge(name, help, bytes as f64);
+    }
+    families.counter(
+        "etcd_server_memory_cancelled_streams_total",
+        "Streams that were cancelled because their clients did not read.",
+        meters.streams_cancelled.get(),
     );
     families.counter(
         "etcd_server_memory_refused_requests_total",

@@ -150,7 +150,7 @@ impl Waiter {
     }
 
     /// The event of one revision, if there is one for this watcher. The outer `None`: the revision was compacted.
-    async fn event(&self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
+    async fn event(&mut self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
         let seen = changes.iter().filter(|change| {
             let path = change.kv.as_ref().and_then(|pair| Path::of_key(&pair.key));
             path.is_some_and(|path| self.sees(&path))

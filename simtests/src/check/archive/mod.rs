@@ -16,7 +16,6 @@ use detcd_runtime_sim::{Concern, Rng, Slot, World};
 use std::{
     collections::BTreeMap,
     future::Future,
-    io::Cursor,
     pin::pin,
     task::{Context, Poll, Waker},
 };
@@ -162,7 +161,7 @@ impl ArchiveCheck {
         let chains = self.chains(ever);
         count("archive: a second chain", u64::from(chains.len() > 1));
         for chain in &chains {
-            let verified = at_once(verify(ever, chain, &mut Cursor::new(Vec::new())));
+            let verified = at_once(verify(ever, chain, &mut Vec::new()));
             let verified = verified.map_err(|error| error.to_string())?;
             if let Some(problem) = verified.problems.first() {
                 return Err(format!("the archive does not verify: {problem}"));

@@ -6,7 +6,6 @@ use detcd_archive::{
 };
 use detcd_core::SeededBugs;
 use detcd_runtime_sim::Rng;
-use std::io::Cursor;
 
 pub struct Restores {
     rng: Rng,
@@ -39,7 +38,7 @@ impl Restores {
             bugs: self.bugs,
             ..Request::default()
         };
-        at_once(restore(objects, request, &mut Cursor::new(Vec::new())))
+        at_once(restore(objects, request, &mut Vec::new()))
     }
 
     pub fn newest(&mut self, objects: &Memory) -> Result<(), String> {

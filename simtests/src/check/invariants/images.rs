@@ -36,7 +36,7 @@ impl Images {
         if let Some((_, log_position)) = self.read.get(&index).filter(|(known, _)| *known == sums) {
             return Ok(log_position.clone());
         }
-        let loading = Loading::new(SeededBugs::NONE);
+        let loading = Loading::new(0, SeededBugs::NONE);
         let rows = Rows { loading, sound: &mut self.sound, in_keyspace: false, revision: None };
         let mut walk = Walk::through(image.len() as u64, rows);
         while let Some((offset, len)) = walk.wants() {

@@ -217,7 +217,7 @@ impl<'a> Trial<'a> {
 }
 
 fn files(system: &MemoryFileSystem, bugs: SeededBugs) -> Files<'_> {
-    Files { system, log: &|_: Level, _: &detcd_core::Line| {}, bugs }
+    Files { system, log: &|_: Level, _: &detcd_core::Line| {}, bugs, memory: &|| None }
 }
 
 /// The folders of a member's files.

@@ -59,6 +59,11 @@ const RULES: &[Rule] = &[
     rule("auth", &[Users], "a request succeeds exactly if its user's permissions allow it"),
     rule("access", &[Users], "a member refuses ended tokens, old passwords and calls without the right"),
     rule("status", &[Start, Messages], "a member's term, commit index and revision never fall"),
+    rule(
+        "budgets",
+        &[],
+        "a member stays within its memory and its disk, and deletes lead a full cluster back to writing",
+    ),
     rule("start-up", &[], "after a failure at any step of a start, the next start serves the same data"),
     rule("same-state", &[Start], "members that applied the same entries show the same data"),
     rule("equal-state", &[Start], "members that applied the same entries show the same data"),

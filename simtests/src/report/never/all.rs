@@ -11,6 +11,8 @@ pub const OF_ALL: &[&str] = &[
     "archive: a second chain",
     "archive: files overlap",
     "bit rot in every checkpoint",
+    "budgets: a cancelled watch resumes",
+    "budgets: filled until NOSPACE",
     "changed pages",
     "client: guarded write",
     "client: handover asked for",

@@ -67,7 +67,7 @@ impl ChangesArgs {
             }
             if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        changes(&*store, &request, &mut scratch, &mut show)
+        changes(&*store, &request, &mut *scratch, &mut show)
             .await
             .map_err(|error| self.source.explain(error))?;
         written?;

@@ -63,7 +63,7 @@ impl RestoreArgs {
         let folder = self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
         let mut scratch = files::scratch(folder).map_err(Exit::error)?;
         let state =
-            restore(&*store, request, &mut scratch).await.map_err(|error| self.source.explain(error))?;
+            restore(&*store, request, &mut *scratch).await.map_err(|error| self.source.explain(error))?;
         drop(scratch);
         let warnings: Vec<String> = state.notices.iter().map(|notice| warning(notice, &state)).collect();
         let Restored { view, log_position, chain, copy, point, highest_revision, .. } = state;

@@ -25,7 +25,7 @@ impl VerifyArgs {
         let mut chains = self.source.chains(&*store).await.map_err(|error| self.source.explain(error))?;
         let (mut problems, mut results) = (0, Vec::new());
         for chain in &mut chains {
-            let verified = verify_live(&*store, chain, &mut scratch).await;
+            let verified = verify_live(&*store, chain, &mut *scratch).await;
             let Verified { entries, copies_compared, problems: found } =
                 verified.map_err(|error| self.source.explain(error))?;
             let (cluster, id, copies) =

@@ -1,0 +1,125 @@
+//! Holds back the inputs that add log entries while a checkpoint or a spill file makes room for them.
+//!
+//! The core sees a slow network and nothing else. Heartbeats, votes, reads and this member's deletes pass.
+use detcd_core::{ClientError, Config, Effects, Input, Moment, Span, quota};
+use detcd_proto::raftpb::MessageType;
+use std::{collections::VecDeque, mem};
+
+/// An entry in the log beside its data.
+const ENTRY_BYTES: u64 = 64;
+
+/// The bytes of entries that a turn may add, and the error for a write that waits for too long.
+pub type Allowance = (u64, ClientError);
+
+pub struct Intake {
+    /// Each with its arrival and its cost.
+    held: VecDeque<(Moment, u64, Input)>,
+    /// The cost of the held messages. Beyond the maximum they are dropped, as on a congested link.
+    message_bytes: u64,
+    message_bytes_max: u64,
+    patience: Span,
+}
+
+/// `None` for an input that never waits.
+fn cost(input: &Input) -> Option<u64> {
+    match input {
+        Input::Propose { request, .. } => {
+            let cost = None
+                .or(request.put.as_ref().map(quota::put_cost))
+                .or(request.txn.as_ref().map(quota::txn_cost))
+                .or(request.lease_grant.as_ref().map(|_| quota::GRANT_COST));
+            cost.filter(|cost| *cost > 0).map(i64::unsigned_abs)
+        }
+        Input::Receive { message, .. }
+            if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp) =>
+        {
+            let lens =
+                message.entries.iter().map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64));
+            Some(lens.map(|len| len + ENTRY_BYTES).sum::<u64>() + ENTRY_BYTES)
+        }
+        _ => None,
+    }
+}
+
+impl Intake {
+    pub fn new(config: &Config) -> Intake {
+        Intake {
+            held: VecDeque::new(),
+            message_bytes: 0,
+            message_bytes_max: config.memory.map_or(config.segment_bytes, |budget| 2 * budget.writes),
+            patience: config.request_timeout(),
+        }
+    }
+
+    /// The arrival of the input that has waited longest.
+    pub fn waits_since(&self) -> Option<Moment> {
+        self.held.front().map(|(arrival, ..)| *arrival)
+    }
+
+    pub fn message_bytes(&self) -> u64 {
+        self.message_bytes
+    }
+
+    /// Leaves in `batch` what the core may take now: at most `most` held inputs, then the new inputs.
+    pub fn filter(
+        &mut self,
+        now: Moment,
+        (mut left, error): Allowance,
+        most: usize,
+        batch: &mut Vec<Input>,
+        effects: &mut Effects,
+    ) {
+        if self.held.is_empty() && (left == u64::MAX || batch.iter().filter_map(cost).sum::<u64>() <= left) {
+            return;
+        }
+        let arrived = mem::take(batch);
+        while batch.len() < most
+            && self.waits_since().is_some_and(|since| left > 0 || now - since >= self.patience)
+            && let Some((since, cost, input)) = self.held.pop_front()
+        {
+            self.message_bytes -= if matches!(input, Input::Receive { .. }) { cost } else { 0 };
+            if now - since < self.patience {
+                left = left.saturating_sub(cost);
+                batch.push(input);
+            } else if let Input::Propose { ticket, .. } = input {
+                effects.reply(ticket, Err(error.clone()));
+            }
+        }
+        for input in arrived {
+            match cost(&input) {
+                Some(cost) if left == 0 || !self.held.is_empty() => self.hold(now, cost, input),
+                cost => {
+                    left = left.saturating_sub(cost.unwrap_or(0));
+                    batch.push(input);
+                }
+            }
+        }
+    }
+
+    /// Moves the held proposals of clients to `batch`, or those that peers have `forwarded`.
+    pub fn release_proposals(&mut self, forwarded: bool, batch: &mut Vec<Input>) {
+        for (since, cost, input) in mem::take(&mut self.held) {
+            match &input {
+                Input::Receive { message, .. } if forwarded && message.r#type() == MessageType::MsgProp => {
+                    self.message_bytes -= cost
+                }
+                Input::Propose { .. } if !forwarded => {}
+                _ => {
+                    self.held.push_back((since, cost, input));
+                    continue;
+                }
+            }
+            batch.push(input);
+        }
+    }
+
+    fn hold(&mut self, now: Moment, cost: u64, input: Input) {
+        if matches!(input, Input::Receive { .. }) {
+            if self.message_bytes >= self.message_bytes_max {
+                return;
+            }
+            self.message_bytes += cost;
+        }
+        self.held.push_back((now, cost, input));
+    }
+}

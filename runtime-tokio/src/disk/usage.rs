@@ -1,0 +1,87 @@
+//! The space in and around a directory, with the removed files that this process still holds.
+use bytes::Bytes;
+use detcd_driver::Usage;
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+};
+
+/// tmpfs and ramfs, by the numbers of `statfs(2)`.
+const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+
+/// Lives as long as a handle or a mapping of its file.
+pub type Holder = Arc<()>;
+
+/// The files that are open or mapped.
+#[derive(Default)]
+pub struct Held {
+    named: BTreeMap<PathBuf, Weak<()>>,
+    /// With their former paths and their sizes.
+    unlinked: Vec<(Weak<()>, PathBuf, u64)>,
+}
+
+impl Held {
+    pub fn opened(&mut self, path: &Path) -> Holder {
+        self.named.retain(|_, holder| holder.strong_count() > 0);
+        let holder = self.named.get(path).and_then(Weak::upgrade).unwrap_or_default();
+        self.named.insert(path.into(), Arc::downgrade(&holder));
+        holder
+    }
+
+    pub fn renamed(&mut self, from: &Path, to: PathBuf) {
+        if let Some(holder) = self.named.remove(from) {
+            self.named.insert(to, holder);
+        }
+    }
+
+    pub fn removed(&mut self, path: PathBuf, bytes: u64) {
+        self.unlinked.retain(|(holder, ..)| holder.strong_count() > 0);
+        self.unlinked.extend(self.named.remove(&path).map(|holder| (holder, path, bytes)));
+    }
+
+    pub fn unlinked_bytes(&self, directory: &Path) -> u64 {
+        let held = self
+            .unlinked
+            .iter()
+            .filter(|(holder, path, _)| holder.strong_count() > 0 && path.starts_with(directory));
+        held.map(|(.., bytes)| bytes).sum()
+    }
+}
+
+/// A mapping that counts as a holder of its file.
+pub fn holding(mapped: Bytes, holder: &Holder) -> Bytes {
+    struct Holding(Bytes, #[expect(dead_code, reason = "only its lifetime matters")] Holder);
+    impl AsRef<[u8]> for Holding {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    Bytes::from_owner(Holding(mapped, holder.clone()))
+}
+
+/// All but [`Usage::unlinked`]. The free space is read first: a file that is removed meanwhile must not count twice.
+pub fn of(directory: &Path) -> io::Result<Usage> {
+    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(directory);
+    let system = rustix::fs::statvfs(existing)?;
+    let mut usage = Usage {
+        device: fs::metadata(existing)?.dev(),
+        total: system.f_blocks.saturating_mul(system.f_frsize),
+        free: system.f_bavail.saturating_mul(system.f_frsize),
+        is_in_memory: IN_MEMORY.contains(&(rustix::fs::statfs(existing)?.f_type as u32)),
+        ..Usage::default()
+    };
+    // ramfs and some FUSE file systems report no size, and object stores one that sums would overflow.
+    const UNLIMITED: u64 = 1 << 60;
+    if usage.total == 0 || usage.free > UNLIMITED {
+        (usage.total, usage.free) = (UNLIMITED, UNLIMITED);
+    }
+    if existing == directory {
+        let sized =
+            |entry: fs::DirEntry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len()));
+        usage.files = fs::read_dir(directory)?.flatten().filter_map(sized).collect();
+    }
+    Ok(usage)
+}
