@@ -56,6 +56,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "keys and revisions at {{ $labels.instance }} have used {{ $value | humanizePercentage }} of their memory"
+      - alert: EtcdDiskLow
+        expr: etcd_disk_budget_needed_bytes / (etcd_disk_budget_capacity_bytes > 0) > 0.9
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "the data at {{ $labels.instance }} and its next checkpoint need {{ $value | humanizePercentage }} of the disk"
       - alert: EtcdAlarm
         expr: etcd_debugging_server_alarms > 0
         labels: { severity: critical }

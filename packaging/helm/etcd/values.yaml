@@ -8,6 +8,7 @@ replicas: 3
 initialReplicas: 3
 
 storage:
+  # At least three times the quota and 128 MB.
   size: 8Gi
   # Empty for the default storage class. Disks should sync within 10 ms.
   className: ""

@@ -41,3 +41,12 @@
 A full quota of small values needs a memory limit of {{ div $memory 1048576 }}Mi. With {{ $limit }}, NOSPACE can come before the quota is full.
 {{- end }}
 {{- end }}
+
+{{/* Empty if the volume suits the quota. Its size is never derived: a StatefulSet cannot change its claims. */}}
+{{- define "etcd.diskWarning" -}}
+{{- $quota := include "etcd.quota" . | int64 }}
+{{- $disk := mul $quota 3 | add 128000000 }}
+{{- if and $quota (lt (include "etcd.bytes" .Values.storage.size | int64) $disk) -}}
+A full quota needs a volume of {{ div $disk 1048576 | add1 }}Mi. With {{ .Values.storage.size }}, NOSPACE can come before the quota is full.
+{{- end }}
+{{- end }}
