@@ -156,6 +156,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             if !image.next_packed(piece_bytes, &mut piece, Some(&mut packer)) {
                 break;
             }
+            self.forget_during(log_position.index).await;
             sums.feed(&piece);
             file.append(Bytes::from(piece)).await?;
             unsynced += 1;
@@ -227,6 +228,16 @@ impl<R: Runtime> CheckpointWriter<R> {
         drop(file);
         self.rt.disk().rename(&files::draft(name), name).await?;
         Ok(took)
+    }
+
+    /// Removes older files while the checkpoint at `index` is written, which may need their room. An order that covers this
+    /// checkpoint waits for its files.
+    async fn forget_during(&self, index: u64) {
+        let is_older = |order: &Order| matches!(order, Order::Forget { checkpoints_below, .. } if *checkpoints_below < index);
+        if let Some(Order::Forget { checkpoints_below, log_upto }) = self.work.pop_if(is_older) {
+            self.forget_checkpoints(checkpoints_below).await;
+            self.forget_log(log_upto).await;
+        }
     }
 
     async fn forget_checkpoints(&self, below: u64) {

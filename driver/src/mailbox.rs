@@ -173,6 +173,12 @@ impl<T: Send> Mailbox<T> {
         self.lock().queue.len()
     }
 
+    /// For a busy reader: takes the first item, if `is_wanted` accepts it.
+    pub fn pop_if(&self, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
+        let queue = &mut self.lock().queue;
+        if is_wanted(queue.front()?) { queue.pop_front() } else { None }
+    }
+
     /// Refuses new items. The reader still gets the waiting ones.
     pub fn close(&self) {
         let mut inner = self.lock();
