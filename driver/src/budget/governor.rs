@@ -116,7 +116,9 @@ impl<R: Runtime> Governor<R> {
             let plan = self.plan_disk(now, budget, sample, (&demand, need), replica.applied().0);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older, plan.cuts_segment);
             pressure.checkpoint = plan.wants_checkpoint;
-            pacer.lacks_spill_room = plan.is_urgent || plan.allowance < 2 * demand.heap.values;
+            // A spill file beside a checkpoint has the same values, and stays until the checkpoint after it.
+            pacer.lacks_spill_room =
+                demand.disk.is_checkpointing || plan.is_urgent || plan.allowance < 2 * demand.heap.values;
         }
         if let Some(DiskState { plan, .. }) = &mut self.disk {
             // The sample does not know of this checkpoint, and may not serve for the next.
