@@ -79,7 +79,11 @@ async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
                 Ok(response) => versions
                     .extend(response.unwrap().events.into_iter().map(|event| event.kv.unwrap().version)),
                 Err(status) => {
-                    assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+                    // A stream that is cancelled within a message is reset.
+                    assert!(
+                        matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Internal),
+                        "{status}"
+                    );
                     cancelled += 1;
                     break;
                 }
@@ -115,6 +119,19 @@ async fn a_start_names_the_limit_that_its_data_needs() {
         let success = (first..first + 100).map(op).collect();
         member.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
     }
+    // A start counts the checkpoint, so that must have most of the 40 entries.
+    let is_late = |line: &str| {
+        line.ends_with('}')
+            && line.contains("saved snapshot to disk")
+            && json(line)["snapshot-index"].as_u64() >= Some(30)
+    };
+    in_time(async {
+        while !member.log_text().lines().any(is_late) {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+    member.kv().put(put("after", "the mark")).await.unwrap();
     let hash = hash_kv(&member);
     member.terminate();
     member.flag(&format!("--memory-limit-bytes={}", 32 << 20));
