@@ -170,7 +170,7 @@ pub const FLAGS: &[Flag] = flags! {
     "distributed-tracing-sampling-rate" Signed "0" "how many of a million traces are recorded; those that a client records are always continued";
     "unsafe-no-fsync" Switch "false" "disable fsync; unsafe, loses data when the machine fails";
     "version" Switch "false" "print the version and exit";
-    "max-wals" Unsigned "5" "no effect: the WAL is kept from the oldest checkpoint on";
+    "max-wals" Unsigned "5" "no effect: the log is kept from the oldest checkpoint on";
     "max-snapshots" Unsigned "5" "no effect: at most two checkpoints are kept";
     "initial-election-tick-advance" Switch "true" "hold the first election soon after the other members are connected, not after a whole timeout";
     "backend-bbolt-freelist-type" Text "map" "no effect: there is no bbolt database";
