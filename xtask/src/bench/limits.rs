@@ -74,7 +74,7 @@ impl Bench {
 
     /// Four times as much data as the limit. Our server is filled within it. The other takes over its data directory.
     pub fn limited(&self, folder: &Path) -> Result<BTreeMap<&'static str, Values>, String> {
-        let (limit, keys) = if self.is_quick { (128 * MIB, 400_000) } else { (512 * MIB, 2_000_000) };
+        let (limit, keys) = if self.is_quick { (192 * MIB, 400_000) } else { (768 * MIB, 2_000_000) };
         let folder = super::Folder::create(folder.join("server"))?;
         let limited = self.limit(&self.programs[0], &folder.0)?;
         limited.set(limit)?;
