@@ -1,8 +1,8 @@
 //! The flags of the archive, `--archive*`.
 use super::{Settings, Values, span};
 use detcd_archive::Store;
+use detcd_archive_stores::{Location, Options};
 use detcd_driver::{ArchiveSettings, Archiving};
-use detcd_stores::{Location, Options};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// The flags that need `--archive`.
@@ -83,7 +83,7 @@ impl Archive {
 
     /// Sends no request. `is_patient`: see [`Options`].
     pub fn store(&self, is_patient: bool) -> Result<Arc<dyn Store>, String> {
-        detcd_stores::open(&self.location, &Options { cacert: self.cacert.clone(), is_patient })
+        detcd_archive_stores::open(&self.location, &Options { cacert: self.cacert.clone(), is_patient })
             .map_err(|why| format!("--archive {}: {why}", self.location))
     }
 

@@ -202,7 +202,7 @@ fn a_member_serves_while_its_bucket_does_not_answer() {
 /// A member with a lease and users wrote the first chain, lost its disk, and wrote the second. The hashes are its own.
 #[test]
 fn an_archive_of_format_1_opens_whole() {
-    let url = concat!(env!("CARGO_MANIFEST_DIR"), "/archive/tests/data/format-1");
+    let url = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/archive/tests/data/format-1");
     assert!(stdout_of(etcdutl(&["archive", "verify", url])).contains("gap of 2.438s"));
     let changes = stdout_of(etcdutl(&["archive", "changes", url, "--deletes", "--prefix=/app/2"]));
     assert!(changes.ends_with("entry 23  revision 7  DELETE \"/app/2\"  by \"alice\"\n"), "{changes}");

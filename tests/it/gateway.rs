@@ -1,4 +1,4 @@
-//! The JSON gateway of a real member. `http/gateway` has tests of the JSON mapping; scripts/compare-gateway.sh compares all
+//! The JSON gateway of a real member. `http/gateway` has tests of the JSON mapping; tests/scripts/compare-gateway.sh compares all
 //! paths with a real etcd.
 use crate::support::{Folder, Member, started};
 use serde_json::{Value, json};

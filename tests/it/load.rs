@@ -1,7 +1,7 @@
 //! The load generator of `cargo xtask bench`, whose requests a server must answer.
 
 use crate::support::{Folder, started};
-use detcd_load::{Amount, BATCH_KEYS, Heavy, Kind, Load, RANGE_KEYS, Request, Stall, run};
+use detcd_loadgen::{Amount, BATCH_KEYS, Heavy, Kind, Load, RANGE_KEYS, Request, Stall, run};
 use std::time::Duration;
 
 #[test]

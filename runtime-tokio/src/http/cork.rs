@@ -4,7 +4,7 @@
 //! until [`Cork::turn`] has polled the connection. Large frames go to the system at once, which joins their packets. It
 //! changes nothing for connections that are not HTTP/2.
 use crate::socket::SendParts;
-use detcd_authority::PREFACE;
+use detcd_h2_authority::PREFACE;
 use std::{
     future::{Future, poll_fn},
     io::{self, IoSlice},

@@ -6,7 +6,7 @@
 //! The frame headers also serve to replace two limits of h2, which count over the lifetime of a connection and so hit legal
 //! clients. Empty DATA frames are hidden from h2. A client that causes stream errors and does not read is not read either.
 use super::closed;
-use detcd_authority::PREFACE;
+use detcd_h2_authority::PREFACE;
 use std::{
     collections::BTreeSet,
     io,

@@ -2,7 +2,7 @@
 //!
 //! hyper-util's `auto` server does that too, but with upgrades it can neither be restricted to one version nor limit the
 //! wait, and it has its own type of HTTP/1 settings.
-use detcd_authority::PREFACE;
+use detcd_h2_authority::PREFACE;
 use std::{
     io,
     pin::Pin,

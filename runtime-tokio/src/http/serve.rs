@@ -23,7 +23,7 @@ use crate::{
     socket::Stream,
     stop::Stopping,
 };
-use detcd_authority::LenientAuthority;
+use detcd_h2_authority::LenientAuthority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};

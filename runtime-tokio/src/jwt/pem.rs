@@ -1,6 +1,6 @@
 //! The PEM files of token keys: their blocks, and the keys in certificates and PKCS#8.
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use detcd_x509::der::{OCTET_STRING, Reader, SEQUENCE, constructed};
+use detcd_go_x509::der::{OCTET_STRING, Reader, SEQUENCE, constructed};
 
 /// One PEM block, decoded to DER.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,7 +9,7 @@ pub struct Block {
     pub der: Vec<u8>,
 }
 
-/// The blocks of a file in order; invalid ones are left out. Unlike the reader of `detcd_x509`, this one needs no line
+/// The blocks of a file in order; invalid ones are left out. Unlike the reader of `detcd_go_x509`, this one needs no line
 /// breaks.
 pub fn blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();

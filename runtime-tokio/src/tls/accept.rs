@@ -1,7 +1,7 @@
 //! The server side of a TLS connection.
 use super::{Tls, error::go_text, hello::Greeted, san, verify::handshake};
 use crate::{clock, socket::Stream, warn_throttled};
-use detcd_x509::Certificate;
+use detcd_go_x509::Certificate;
 use rustls::{HandshakeKind, server::Acceptor};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};

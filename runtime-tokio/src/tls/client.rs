@@ -7,7 +7,7 @@ use super::{
     verify::{Allowed, Verifier, handshake},
 };
 use crate::socket::Stream;
-use detcd_x509::{Purpose, Roots};
+use detcd_go_x509::{Purpose, Roots};
 use rustls::{
     ClientConfig, ProtocolVersion,
     client::Resumption,

@@ -1,5 +1,5 @@
 //! Reads certificates, keys and revocation lists. Errors have Go's texts where it has one.
-use detcd_x509::{Certificate, Roots, blocks, revoked_serials};
+use detcd_go_x509::{Certificate, Roots, blocks, revoked_serials};
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer},

@@ -21,7 +21,7 @@ pub use error::go_text;
 pub use issue::{SelfSigned, self_signed};
 
 use crate::reload::{Expiry, FromFiles, Reload};
-use detcd_x509::{Certificate, Purpose};
+use detcd_go_x509::{Certificate, Purpose};
 use rustls::{
     ClientConfig, ServerConfig,
     crypto::{CryptoProvider, aws_lc_rs},

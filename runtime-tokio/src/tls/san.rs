@@ -1,7 +1,7 @@
 //! Compares a peer's address with the names in its certificate, as etcd does on peer connections: a stolen certificate is
 //! of no use on another machine.
 use crate::dns::Resolver;
-use detcd_x509::Certificate;
+use detcd_go_x509::Certificate;
 use std::net::IpAddr;
 
 /// Checks that the certificate names this address. A certificate without names is valid from every address.

@@ -1,7 +1,7 @@
 //! Verifies the certificates of clients and servers.
 use super::hello;
 use crate::seeded_bugs;
-use detcd_x509::{Certificate, Hash, Purpose, Roots, Scheme};
+use detcd_go_x509::{Certificate, Hash, Purpose, Roots, Scheme};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -98,7 +98,7 @@ impl Verifier {
 
     /// Verifies a chain. `shown` begins with the other side's own certificate. `now`: seconds since 1970.
     pub fn check(&self, shown: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
-        let refuse = |error: detcd_x509::Error| {
+        let refuse = |error: detcd_go_x509::Error| {
             let alert = match self.purpose {
                 Purpose::Client if error.is_unknown_issuer() => CertificateError::UnknownIssuer,
                 Purpose::Client if error.is_expired() => CertificateError::Expired,
@@ -107,7 +107,9 @@ impl Verifier {
             refused(error.0, alert)
         };
         let (leaf, is_verified) = match &self.roots {
-            Some(roots) => (detcd_x509::verify(shown, roots, self.purpose, name, now).map_err(refuse)?, true),
+            Some(roots) => {
+                (detcd_go_x509::verify(shown, roots, self.purpose, name, now).map_err(refuse)?, true)
+            }
             None => (Certificate::parse(shown.first().unwrap_or(&&[][..])).map_err(refuse)?, false),
         };
         // As in etcd, a name counts only in a verified certificate.

@@ -51,7 +51,7 @@ impl Drop for Folder {
 }
 
 pub fn free_port() -> u16 {
-    detcd_load::unused_port().unwrap()
+    detcd_loadgen::unused_port().unwrap()
 }
 
 /// One member: its arguments, and its process while it runs.

@@ -81,7 +81,7 @@ pub fn name(process: u32) -> String {
     let program = words.next().map(base);
     let script = words.take(2).find(|word| Path::new(&format!("/proc/{process}/cwd")).join(word).is_file());
     let shown: Vec<String> = program.into_iter().chain(script.map(base)).collect();
-    format!("{} (pid {process})", detcd_mistakes::record::shown(shown.join(" ").as_bytes()))
+    format!("{} (pid {process})", detcd_client_lints::record::shown(shown.join(" ").as_bytes()))
 }
 
 /// Looks one socket up by its addresses, with the kernel's sock_diag. Returns its inode.

@@ -7,7 +7,7 @@ use crate::{
         verify::{Allowed, Verifier},
     },
 };
-use detcd_x509::Purpose;
+use detcd_go_x509::Purpose;
 use rustls::{ClientConfig, crypto::aws_lc_rs::default_provider, pki_types::ServerName};
 use std::sync::Arc;
 use tokio::{

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use detcd_archive::{Chain, Error, Point, Store, chains};
+use detcd_archive_stores::{Location, Options};
 use detcd_core::ClusterId;
-use detcd_stores::{Location, Options};
 
 use crate::cli::{Exit, shell_word};
 use crate::ctl::print::Format;
@@ -80,7 +80,7 @@ fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
 impl Source {
     fn open(&self) -> Result<Arc<dyn Store>, Exit> {
         let location: Location = self.url.parse().map_err(Exit::bad_args)?;
-        detcd_stores::open(&location, &Options { cacert: self.cacert.clone(), is_patient: true })
+        detcd_archive_stores::open(&location, &Options { cacert: self.cacert.clone(), is_patient: true })
             .map_err(Exit::error)
     }
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum as _};
-use detcd_load::unused_port;
+use detcd_loadgen::unused_port;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use detcd_load::unused_port;
+use detcd_loadgen::unused_port;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 

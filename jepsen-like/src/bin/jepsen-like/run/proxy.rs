@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use detcd_load::unused_port;
+use detcd_loadgen::unused_port;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 

@@ -1,7 +1,7 @@
 //! The time of day of a record's moments, as the logs of the application have it.
 
 use chrono::{DateTime, Local, SecondsFormat, TimeDelta};
-use detcd_mistakes::record::Time;
+use detcd_client_lints::record::Time;
 
 /// The beginning of a record, in the time zone of this machine.
 #[derive(Clone, Copy)]

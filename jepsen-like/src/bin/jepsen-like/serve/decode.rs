@@ -1,8 +1,8 @@
 //! The requests that a proxy can read.
 
 use bytes::Bytes;
-use detcd_mistakes::messages::KnownRequest;
-use detcd_mistakes::record::shown;
+use detcd_client_lints::messages::KnownRequest;
+use detcd_client_lints::record::shown;
 use detcd_proto::{Message, etcdserverpb as pb, v3electionpb as election};
 
 use crate::etcd::path;

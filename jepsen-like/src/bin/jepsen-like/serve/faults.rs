@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use detcd_mistakes::record::{Request, Span, shown};
+use detcd_client_lints::record::{Request, Span, shown};
 
 use crate::rng::Rng;
 
@@ -307,7 +307,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use detcd_mistakes::record::{Edit, Put, Write};
+    use detcd_client_lints::record::{Edit, Put, Write};
 
     const ALL: &[Fault] = &[
         Fault::Leader,

@@ -1,5 +1,5 @@
 //! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and the rules of
-//! `detcd-mistakes` say what the application did wrong.
+//! `detcd-client-lints` say what the application did wrong.
 
 mod clock;
 mod command;
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use detcd_mistakes::Selector;
+use detcd_client_lints::Selector;
 
 use self::faults::Fault;
 use crate::etcd::{Target, TlsArgs};

@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use detcd_mistakes::Answers;
+use detcd_client_lints::Answers;
 use rustix::process::getppid;
 
 use super::faults::{Fault, Faults};

@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
-use detcd_mistakes::record::Time;
-use detcd_mistakes::{Finding, Level};
+use detcd_client_lints::record::Time;
+use detcd_client_lints::{Finding, Level};
 
 use super::results::{Report, shell_word};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
 
-use detcd_mistakes::messages::span_text;
-use detcd_mistakes::record::{Record, Time};
-use detcd_mistakes::{Answers, Evidence, Finding, Level, RULES, check};
+use detcd_client_lints::messages::span_text;
+use detcd_client_lints::record::{Record, Time};
+use detcd_client_lints::{Answers, Evidence, Finding, Level, RULES, check};
 use serde_json::{Value, json};
 
 use super::clock::Clock;
@@ -238,7 +238,7 @@ mod tests {
         let mut record = Record::default();
         let (client, caller) = (record.client("<script>".to_owned()), Some("<script>".to_owned()));
         let watch =
-            detcd_mistakes::record::Watch::new(record.connected(client), 0, None, &Default::default());
+            detcd_client_lints::record::Watch::new(record.connected(client), 0, None, &Default::default());
         record.watches.push(watch);
         let finding = Finding {
             rule: RULES[0],

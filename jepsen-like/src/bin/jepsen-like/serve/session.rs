@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
-use detcd_mistakes::messages::KnownRequest;
-use detcd_mistakes::record::{Answer, Delivered, Injected, Record, Request, Time};
+use detcd_client_lints::messages::KnownRequest;
+use detcd_client_lints::record::{Answer, Delivered, Injected, Record, Request, Time};
 use tokio::sync::watch;
 
 use super::clock::Clock;

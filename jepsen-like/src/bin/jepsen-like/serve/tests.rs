@@ -3,8 +3,8 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use clap::Parser;
-use detcd_mistakes::record::Record;
-use detcd_mistakes::{Answers, check};
+use detcd_client_lints::record::Record;
+use detcd_client_lints::{Answers, check};
 use detcd_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

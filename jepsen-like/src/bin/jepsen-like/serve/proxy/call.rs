@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use detcd_mistakes::messages::KnownRequest;
-use detcd_mistakes::record::{Delivered, Request};
+use detcd_client_lints::messages::KnownRequest;
+use detcd_client_lints::record::{Delivered, Request};
 use http::{HeaderMap, Response, request, response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};

@@ -14,8 +14,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use detcd_authority::{LenientAuthority, PREFACE};
-use detcd_mistakes::record::shown;
+use detcd_client_lints::record::shown;
+use detcd_h2_authority::{LenientAuthority, PREFACE};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Response, Uri, request};
 use hyper::body::Incoming;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use detcd_mistakes::record::{Renewal, RenewalStream};
+use detcd_client_lints::record::{Renewal, RenewalStream};
 use detcd_proto::etcdserverpb as pb;
 
 use super::Client;

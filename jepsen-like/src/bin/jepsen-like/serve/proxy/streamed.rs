@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use detcd_mistakes::messages::KnownRequest;
-use detcd_mistakes::record::{Answer, Delivered};
+use detcd_client_lints::messages::KnownRequest;
+use detcd_client_lints::record::{Answer, Delivered};
 use detcd_proto::etcdserverpb as pb;
 
 use super::Client;

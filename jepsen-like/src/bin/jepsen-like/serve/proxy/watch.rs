@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use detcd_mistakes::messages::span;
-use detcd_mistakes::record::{Watch, WatchEnd, shown};
+use detcd_client_lints::messages::span;
+use detcd_client_lints::record::{Watch, WatchEnd, shown};
 use detcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::sync::mpsc::WeakSender;
 

@@ -1,0 +1,134 @@
+//! The load generator as a program, which `cargo xtask bench` builds with optimisation and runs.
+
+#![forbid(unsafe_code)]
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use detcd_loadgen::{Amount, Heavy, Kind, Load, Request, Stall, percentile};
+
+const USAGE: &str = "\
+Usage: load ADDRESS REQUEST [NAME=VALUE]...
+
+REQUEST: put, get, serializable-get, txn, range, batch (100 puts), watch, or listen (watch without the puts)
+
+These fill an empty server with `keys` keys, and report the maximum latency of a probe beside a heavy client:
+stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke, stall-renewals
+
+  connections=1    connections, each with its own thread
+  clients=1        requests in flight on all connections; streams of watchers
+  per-stream=1     watchers on each stream
+  keys=100000      keys that exist
+  value=256        bytes of a value
+  seconds=2        time to measure
+  fill=FROM..TO    instead of a time, one request for each of these keys
+  pause-us=0       time between a response and the next request
+  processes=ID,…   measure the CPU time of these servers
+  disturbed=PATH   count requests separately while a file exists whose path begins like this, then end";
+
+fn main() -> ExitCode {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let (load, heavy) = match parse(&args) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            eprintln!("{error}\n\n{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    let result = match heavy {
+        Some(heavy) => stall(load, heavy),
+        None => measure(&load),
+    };
+    if let Err(error) = result {
+        eprintln!("{error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+fn measure(load: &Load) -> Result<(), String> {
+    let report = detcd_loadgen::run(load)?;
+    let latency = |latencies, percent| percentile(latencies, percent).unwrap_or(0);
+    println!(
+        "count={} seconds={:.3} server-us={:.3} client-us={:.3} p50={} p99={} disturbed={} disturbed-p50={} disturbed-p99={}",
+        report.count,
+        report.seconds,
+        report.server_cpu_us(),
+        report.client_cpu_us(),
+        latency(&report.latencies, 50),
+        latency(&report.latencies, 99),
+        report.disturbed_latencies.len(),
+        latency(&report.disturbed_latencies, 50),
+        latency(&report.disturbed_latencies, 99),
+    );
+    Ok(())
+}
+
+fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
+    let Load { address, keys, value_bytes, amount: Amount::For(time), .. } = load else {
+        return Err("a heavy client takes seconds=, not fill=".to_owned());
+    };
+    let rest = Duration::from_secs(2);
+    let (probed, worked) = Stall { address, heavy, keys, value_bytes, time, rest }.run()?;
+    let [put, get, renewal] = probed.latencies_max.map(|latency| latency.as_micros());
+    println!(
+        "max-us={} put-us={put} get-us={get} renewal-us={renewal} lease-lost={} heavy-failed={}",
+        put.max(get).max(renewal),
+        u8::from(probed.is_lease_lost),
+        u8::from(worked.is_err()),
+    );
+    if let Err(error) = worked {
+        eprintln!("the heavy client: {error}");
+    }
+    Ok(())
+}
+
+fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
+    let [address, request, settings @ ..] = args else {
+        return Err("an address and a request are needed".into());
+    };
+    let request_kind = Request::ALL.iter().find(|(name, _)| name == request).map(|(_, kind)| *kind);
+    let heavy = Heavy::ALL.iter().find(|(name, _)| name == request).map(|(_, heavy)| *heavy);
+    let mut load = Load {
+        address: address.clone(),
+        kind: match request_kind {
+            Some(kind) => Kind::Requests(kind),
+            None if heavy.is_some() => Kind::Requests(Request::Batch),
+            None if request == "watch" => Kind::Watch { per_stream: 1 },
+            None if request == "listen" => Kind::Listen { per_stream: 1 },
+            None => return Err(format!("unknown request {request}")),
+        },
+        connections: 1,
+        clients: 1,
+        keys: 100_000,
+        value_bytes: 256,
+        pause: Duration::ZERO,
+        amount: Amount::For(Duration::from_secs(2)),
+        processes: Vec::new(),
+        disturbed_by: None,
+    };
+    for setting in settings {
+        let (name, value) = setting.split_once('=').ok_or_else(|| format!("{setting} is not NAME=VALUE"))?;
+        let number = |text: &str| text.parse::<u32>().map_err(|error| format!("{setting}: {error}"));
+        match name {
+            "connections" => load.connections = number(value)?,
+            "clients" => load.clients = number(value)?,
+            "per-stream" => match &mut load.kind {
+                Kind::Watch { per_stream } | Kind::Listen { per_stream } => *per_stream = number(value)?,
+                Kind::Requests(_) => return Err(format!("{setting}: only watchers have streams")),
+            },
+            "keys" => load.keys = number(value)?,
+            "value" => load.value_bytes = number(value)? as usize,
+            "seconds" => load.amount = Amount::For(Duration::from_secs(number(value)?.into())),
+            "fill" => {
+                let (from, to) = value.split_once("..").ok_or_else(|| format!("{setting}: not FROM..TO"))?;
+                load.amount = Amount::Keys(number(from)?, number(to)?);
+            }
+            "pause-us" => load.pause = Duration::from_micros(number(value)?.into()),
+            "processes" => load.processes = value.split(',').map(number).collect::<Result<_, _>>()?,
+            "disturbed" => load.disturbed_by = Some(value.into()),
+            _ => return Err(format!("unknown setting {name}")),
+        }
+    }
+    Ok((load, heavy))
+}

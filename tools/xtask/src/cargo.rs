@@ -1,0 +1,73 @@
+//! Runs cargo.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::Failure;
+
+/// The features of tests and simulator, so that they share one build. Seeded bugs are off until selected at run time.
+pub const ALL_FEATURES: &[&str] = &[
+    "--locked",
+    "--workspace",
+    "--features",
+    // The tests turn on `conformance` in any case, `cargo build` would not.
+    "detcd-jepsen-like/cli,detcd/seeded-bugs,detcd-simtests/seeded-bugs,detcd-driver/conformance",
+];
+
+/// Crates that dominate the run time of a simulation. Tests and simulator use them optimised; the others take longer to
+/// optimise than to run.
+const HOT: &[&str] = &[
+    "detcd-archive",
+    "detcd-core",
+    "detcd-driver",
+    "detcd-proto",
+    "detcd-runtime-sim",
+    "detcd-sim-client",
+    "detcd-simtests",
+    "madsim",
+];
+
+/// Runs cargo with inherited output.
+pub fn cargo(root: &Path, args: &[&str]) -> Result<(), Failure> {
+    run(cargo_command(root), args)
+}
+
+/// Returns the cargo command of the build that tests and simulator share, with clippy as part of the compiler. Cargo.toml
+/// sets the lint levels and denies warnings.
+pub fn shared_build(root: &Path, subcommand: &str) -> Command {
+    let mut command = cargo_command(root);
+    command.env("RUSTC_WORKSPACE_WRAPPER", root.join("tools/xtask/rustc-for-tests.sh")).arg(subcommand);
+    command.args(HOT.iter().map(|package| format!("--config=profile.dev.package.{package}.opt-level=1")));
+    command.args(ALL_FEATURES);
+    command
+}
+
+pub fn run(mut cargo: Command, args: &[&str]) -> Result<(), Failure> {
+    let status = cargo.args(args).status()?;
+    if status.success() { Ok(()) } else { Err(Failure::new(format!("`cargo {}` failed", args.join(" ")))) }
+}
+
+/// Returns a cargo command without RUSTFLAGS, which would replace the flags of `.cargo/config.toml`.
+pub fn cargo_command(root: &Path) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(root).env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
+    command
+}
+
+/// Builds `program` of `package` as it ships, and returns its path.
+pub fn release(root: &Path, package: &str, program: &str) -> Result<PathBuf, Failure> {
+    let mut build = cargo_command(root);
+    build.args(["build", "--locked", "--release", "--package", package, "--bin", program]);
+    if program == "jepsen-like" {
+        build.args(["--features", "cli"]);
+    }
+    if !build.status()?.success() {
+        return Err(Failure::new(format!("{program} does not build")));
+    }
+    Ok(target_dir(root).join("release").join(program))
+}
+
+/// Cargo's target directory.
+pub fn target_dir(root: &Path) -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))
+}

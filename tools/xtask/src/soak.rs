@@ -1,0 +1,203 @@
+//! `cargo xtask soak`: the checks that take too long for every push, or need more tools.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::Args;
+
+use crate::cargo::{self, cargo_command, release, target_dir};
+use crate::steps::{Run, run_all};
+use crate::{Failure, archive, clients, fills, kills, package, simulator};
+
+#[derive(Args)]
+pub struct Options {
+    /// Only the steps whose names contain one of these words
+    #[arg(long, value_name = "WORD", value_delimiter = ',')]
+    only: Vec<String>,
+    /// A real etcd 3.7 with its etcdctl beside it; without it, the scripts that compare with it are skipped
+    #[arg(long, value_name = "ETCD")]
+    against: Option<PathBuf>,
+    /// Scripts test etcd, etcdctl, etcdutl and jepsen-like of this folder instead of a release build
+    #[arg(long, value_name = "DIR")]
+    binaries: Option<PathBuf>,
+    /// A cgroup with the memory controller, in which the fills create others; without it, they are skipped
+    #[arg(long, value_name = "DIR")]
+    cgroup: Option<PathBuf>,
+}
+
+const STEPS: &[(&str, Run)] = &[
+    ("fresh seeds", |root| simulator::fresh_seeds(root, &simulator::SOAK)),
+    ("seeded bugs", |root| simulator::seeded_bugs(root, &simulator::SOAK)),
+    ("same transcript without optimisation", simulator::same_transcript_unoptimised),
+    ("certificates", certificates),
+    ("salvage", salvage),
+    ("clients", |root| clients::run(root, &clients::Options::default())),
+    ("applications", clients::applications::soak),
+    ("archive", archive::soak),
+    ("semver", semver),
+    ("chart", package::installed::chart),
+    ("Debian package", package::installed::debian),
+];
+
+/// The scripts that test our programs, with their arguments. `OURS` and `REAL` stand for the folders of our programs and of
+/// etcd's.
+const SCRIPTS: &[(&str, &[&str])] = &[
+    ("rotate.sh", &["OURS/etcd"]),
+    ("kubeadm.sh", &["OURS/etcd"]),
+    ("tls-matrix.sh", &["OURS/etcd"]),
+    ("stalled-disk.sh", &[]),
+    ("snapshots-both-ways.sh", &["OURS/."]),
+    ("client-suite.sh", &["--faults", "slow"]),
+    ("mixed-tls.sh", &["OURS/etcd", "REAL/etcd"]),
+    ("directories-both-ways.sh", &["REAL/.", "OURS/."]),
+    ("compare-gateway.sh", &["OURS/etcd", "REAL/etcd"]),
+    ("compare-etcdctl.sh", &["OURS/etcdctl", "REAL/etcdctl", "REAL/etcd"]),
+];
+
+const KILLS: &str = "kills of etcd";
+const FILLS: &str = "fills";
+
+/// Number of chains for [`certificates`].
+const CHAINS: u64 = 300_000;
+
+/// Number of damages for [`salvage`].
+const WAL_DAMAGES: u64 = 10_000;
+
+/// The public libraries, with the features that add to their interfaces.
+const LIBRARIES: [&[&str]; 2] = [&["detcd-jepsen-like", "--features", "messages"], &["detcd-sim-client"]];
+/// The commit of their last release.
+const RELEASED: &str = "c40028cb";
+
+pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
+    type Step<'a> = Box<dyn Fn(&Path) -> Result<(), Failure> + 'a>;
+    let steps = STEPS.iter().map(|&(name, run)| (name, Box::new(run) as Step));
+    let scripts = SCRIPTS.iter().map(|&(name, args)| {
+        (name, Box::new(move |root: &Path| test_programs(root, options, name, args)) as Step)
+    });
+    let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
+    let fills = (FILLS, Box::new(|root: &Path| fill_members(root, options)) as Step);
+    let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
+    let chosen: Vec<_> =
+        steps.chain([kills, fills]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
+    if chosen.is_empty() {
+        let names = STEPS
+            .iter()
+            .map(|step| step.0)
+            .chain([KILLS, FILLS])
+            .chain(SCRIPTS.iter().map(|script| script.0));
+        return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
+    }
+    run_all("soak", root, &chosen)
+}
+
+/// Compares the verdicts on fresh chains of certificates with those of Go, which has to be installed.
+fn certificates(root: &Path) -> Result<(), Failure> {
+    let first = simulator::commit_number(root)?;
+    let mut tests = cargo::shared_build(root, "test");
+    tests.env("CHAINS", format!("{first}..{}", first + CHAINS));
+    cargo::run(tests, &["--test", "chains", "--", "--nocapture"])
+}
+
+/// Compares the account of `salvage` with an oracle, for damages of generated WALs.
+fn salvage(root: &Path) -> Result<(), Failure> {
+    let mut tests = cargo::shared_build(root, "test");
+    tests.env("WAL_DAMAGES", WAL_DAMAGES.to_string());
+    cargo::run(tests, &["--lib", "--", "--nocapture", "check::salvage::"])
+}
+
+fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
+    let Some(cgroup) = options.cgroup.clone() else {
+        println!("skipped: needs --cgroup");
+        return Ok(());
+    };
+    let (etcd, first) =
+        (options.binaries.as_ref().map(|folder| folder.join("etcd")), simulator::commit_number(root)?);
+    fills::run(root, &fills::Options { cgroup, etcd, first, fills: fills::FILLS, jobs: 2 })
+}
+
+fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
+    let Some(writer) = options.against.clone() else {
+        println!("skipped: needs --against");
+        return Ok(());
+    };
+    let ours = options.binaries.as_ref().map(|folder| folder.join("etcd"));
+    kills::run(root, &kills::Options { writer, ours, kills: kills::KILLS })
+}
+
+/// Checks that programs written for the last release of the public libraries still compile.
+fn semver(root: &Path) -> Result<(), Failure> {
+    if !is_installed("cargo-semver-checks", "--version") {
+        return Err(Failure::new(
+            "cargo-semver-checks is missing: cargo install --locked cargo-semver-checks",
+        ));
+    }
+    LIBRARIES.into_iter().try_for_each(|library| {
+        let mut check = cargo_command(root);
+        // The libraries are built outside the workspace, where `.cargo/config.toml` does not apply.
+        check.env("RUSTFLAGS", "--cfg madsim").env("RUSTDOCFLAGS", "--cfg madsim");
+        check.args(["semver-checks", "--baseline-rev", RELEASED, "--release-type", "minor"]);
+        check.args(["--only-explicit-features", "--package"]);
+        cargo::run(check, library)
+    })
+}
+
+/// Runs one of [`SCRIPTS`].
+fn test_programs(root: &Path, options: &Options, name: &str, args: &[&str]) -> Result<(), Failure> {
+    let real = options.against.as_deref().map(std::path::absolute).transpose()?;
+    let real = real.as_deref().and_then(Path::parent);
+    if real.is_none() && args.iter().any(|arg| arg.starts_with("REAL/")) {
+        println!("skipped: needs --against");
+        return Ok(());
+    }
+    let ours = match &options.binaries {
+        Some(folder) => std::path::absolute(folder)?,
+        None => {
+            for program in ["etcd", "etcdctl", "etcdutl"] {
+                release(root, "detcd", program)?;
+            }
+            release(root, "detcd-jepsen-like", "jepsen-like")?;
+            target_dir(root).join("release")
+        }
+    };
+    let args = args.iter().map(|arg| match (arg.split_once('/'), real) {
+        (Some(("OURS", file)), _) => ours.join(file),
+        (Some(("REAL", file)), Some(real)) => real.join(file),
+        _ => PathBuf::from(arg),
+    });
+    script(root, name, args, Some(&ours))
+}
+
+/// Runs a file of `scripts`. `programs` is the folder of our programs, for scripts that take it from `$BIN`.
+pub fn script(
+    root: &Path,
+    name: &str,
+    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    programs: Option<&Path>,
+) -> Result<(), Failure> {
+    let mut script = Command::new(root.join("tests/scripts").join(name));
+    let status = script.current_dir(root).args(args).envs(programs.map(|it| ("BIN", it))).status()?;
+    if status.success() { Ok(()) } else { Err(Failure::new(format!("tests/scripts/{name} failed"))) }
+}
+
+pub fn is_installed(tool: &str, argument: &str) -> bool {
+    let status = Command::new(tool).arg(argument).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    status.is_ok_and(|status| status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_runs_every_script() {
+        let of_packages = ["chart.sh", "debian-package.sh"];
+        let mut run: Vec<_> = SCRIPTS.iter().map(|script| script.0).chain(of_packages).collect();
+        let files = std::fs::read_dir(crate::workspace_root().join("tests/scripts")).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        let mut names: Vec<_> = names.filter(|name| !name.ends_with("common.sh")).collect();
+        names.sort();
+        run.sort_unstable();
+        assert_eq!(names, run);
+    }
+}

@@ -1,0 +1,76 @@
+//! Constants that bound something. A simulated run rarely fills a large batch, so core and driver keep their bounds in
+//! `Limits`, of which the simulator draws small values.
+
+use super::source::Source;
+use super::{Report, Tree};
+
+/// Parts of the names of bounds.
+const WORDS: &[&str] = &["MAX", "BATCH", "LIMIT", "BUDGET", "WINDOW", "SLICE", "SLICES", "STEP", "TURN"];
+
+const NUMBERS: &[&str] = &["usize", "u64", "u32", "u16", "u8", "i64", "i32"];
+
+/// Bounds that are no limits: path, name, and reason.
+const FIXED: &[(&str, &str, &str)] = &[
+    ("core/src/auth/bcrypt.rs", "KEY_BYTES_MAX", "bcrypt's"),
+    ("core/src/checkpoint/loaded.rs", "TTL_MAX", "etcd's"),
+    ("core/src/checkpoint/mod.rs", "INDEX_MAX", "higher numbers are damage"),
+    ("core/src/checkpoint/page.rs", "INLINE_MAX", "bbolt's"),
+    ("core/src/json.rs", "DEPTH_MAX", "deeper documents are invalid"),
+    ("core/src/query/ahead.rs", "BATCH", "the length of an array, which every range exceeds or not"),
+    ("core/src/raft/message.rs", "TERM_MAX", "higher numbers are invalid"),
+    ("core/src/raft/snapshot.rs", "INDEX_MAX", "higher numbers are invalid"),
+    ("core/src/replica/checkpoints.rs", "RETRY_DOUBLINGS_MAX", "bounds a pause"),
+    ("core/src/state/leases.rs", "TTL_MAX", "etcd's"),
+    ("core/src/store/keyspace.rs", "RUN_MAX", "most runs have keys with more versions"),
+    ("core/src/store/restore.rs", "REVISION_MAX", "higher numbers are damage"),
+    ("core/src/store/tree/descent.rs", "STEP_BITS", "follows from the width of a node"),
+    ("core/src/store/tree/lists.rs", "STEP", "the length of an array"),
+    ("core/src/wal/frame.rs", "RECORD_BYTES_MAX", "longer records are damage"),
+    ("driver/src/front/auth.rs", "PASSWORD_BYTES_MAX", "bcrypt's"),
+    ("driver/src/front/reads.rs", "HELD_SLICES", "a multiple of a limit"),
+    ("driver/src/front/snapshot.rs", "BLOB_MAX", "etcd's"),
+    ("driver/src/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
+    ("driver/src/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),
+    ("driver/src/outbox.rs", "KEPT_MAX", "spare memory"),
+    ("driver/src/transport/frame.rs", "MESSAGE_BYTES_MAX", "etcd's"),
+];
+
+pub fn limits(tree: &Tree, report: Report) {
+    let is_checked = |source: &&Source| {
+        ["core/src/", "driver/src/"].iter().any(|folder| source.path.starts_with(folder))
+            && !["/conformance/", "_tests/"].iter().any(|folder| source.path.contains(folder))
+    };
+    for source in tree.rust.iter().filter(is_checked) {
+        let bounds: Vec<(usize, &str)> = source
+            .shipped
+            .lines()
+            .enumerate()
+            .filter_map(|(at, line)| Some((at + 1, bound(line)?)))
+            .collect();
+        let fixed = || FIXED.iter().filter(|(path, ..)| *path == source.path);
+        for (line, name) in &bounds {
+            if !fixed().any(|(_, known, _)| known == name) {
+                let text = format!(
+                    "`{name}`: make it one of core's `Limits`, or list it in tools/xtask/src/tidy/limits.rs with the reason"
+                );
+                report(&source.path, *line, text);
+            }
+        }
+        for (_, name, _) in fixed().filter(|(_, known, _)| bounds.iter().all(|(_, name)| name != known)) {
+            report(
+                &source.path,
+                0,
+                format!("`{name}` is listed in tools/xtask/src/tidy/limits.rs, and is not there"),
+            );
+        }
+    }
+}
+
+/// The name of the numeric constant that this line declares, if it is that of a bound.
+fn bound(line: &str) -> Option<&str> {
+    let (_, declared) = line.split_once("const ")?;
+    let (name, rest) = declared.split_once(':')?;
+    let (kind, _) = rest.split_once('=')?;
+    let is_bound = NUMBERS.contains(&kind.trim()) && name.split('_').any(|word| WORDS.contains(&word));
+    is_bound.then_some(name)
+}
