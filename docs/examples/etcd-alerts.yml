@@ -1,4 +1,4 @@
-# Prometheus rules for a cluster. Adjust the job's name; each summary leads to a row of docs/operating.md, "Symptoms".
+# Prometheus rules for a cluster. Adjust the job's name; each summary leads to a row of docs/operating/guide.md, "Symptoms".
 groups:
   - name: etcd
     rules:

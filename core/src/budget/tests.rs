@@ -7,7 +7,7 @@ const MB: u64 = 1_000_000;
 fn the_manual_has_the_advised_sizes() {
     let mib =
         |cell: &str| cell.chars().filter(char::is_ascii_digit).collect::<String>().parse::<u64>().unwrap();
-    let lines = include_str!("../../../docs/memory.md").lines();
+    let lines = include_str!("../../../docs/operating/memory.md").lines();
     let rows = lines.skip_while(|line| !line.starts_with("|---")).skip(1).take_while(|line| !line.is_empty());
     let rows: Vec<Vec<u64>> = rows.map(|row| row.trim_matches('|').split('|').map(mib).collect()).collect();
     assert_eq!(rows.len(), 4);

@@ -33,7 +33,7 @@
 //! ```
 //!
 //! The application uses madsim's time and tasks, by [`madsim`] itself or by `madsim-tokio` in place of tokio.
-//! `docs/simulated-applications.md` in the repository has the lines of its `Cargo.toml`.
+//! `docs/testing/simulated-applications.md` in the repository has the lines of its `Cargo.toml`.
 //!
 //! # Differences from etcd-client
 //!

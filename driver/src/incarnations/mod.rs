@@ -2,7 +2,7 @@
 //!
 //! Raft assumes that a member never forgets a vote or an entry. So each new data directory gets a random *incarnation*,
 //! messages carry it, and members remember the first incarnation of each peer. Two members that disagree exchange no Raft
-//! messages, so neither can overwrite the other's history (docs/adr/0016-incarnations.md).
+//! messages, so neither can overwrite the other's history (docs/internals/adr/0016-incarnations.md).
 mod file;
 mod guard;
 

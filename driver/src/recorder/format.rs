@@ -1,4 +1,4 @@
-//! The records of a file; `docs/formats/recording.md` draws them.
+//! The records of a file; `docs/reference/formats/recording.md` draws them.
 use detcd_core::{
     ClusterId, MemberId, Moment, crc32c,
     saved::{Damaged, LAYOUT, Reader, Saved, Writer},

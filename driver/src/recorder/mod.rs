@@ -1,5 +1,5 @@
 //! The recorder: keeps what the core was given and sums of what it decided, so that a member's turns can be replayed
-//! (`docs/formats/recording.md`).
+//! (`docs/reference/formats/recording.md`).
 //!
 //! It writes nothing itself. The turn encodes its inputs and hands the bytes to a [`Sink`], which must not wait; what takes
 //! time is handed over as [`Work`]. If the sink ends the recording, the member goes on without.

@@ -1,4 +1,4 @@
-//! One of three members has lost data, or silently holds other data than its peers. The table is in docs/damage.md;
+//! One of three members has lost data, or silently holds other data than its peers. The table is in docs/operating/damage.md;
 //! `UPDATE=1` rewrites it.
 use crate::{
     cluster::{Cluster, TestNode, configs, simulate},

@@ -1,4 +1,4 @@
-//! The table of damage in docs/damage.md: a damage to the files of a member, the member's message, and its behaviour.
+//! The table of damage in docs/operating/damage.md: a damage to the files of a member, the member's message, and its behaviour.
 //! `UPDATE=1` rewrites the table.
 //!
 //! A member must only serve, and `etcdutl salvage` must only save, a state that existed: all writes up to some

@@ -7,7 +7,7 @@ use detcd_core::{
 };
 use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
-const PAGE: &str = "../docs/damage.md";
+const PAGE: &str = "../docs/operating/damage.md";
 
 #[derive(Clone)]
 pub struct Files(pub BTreeMap<String, Vec<u8>>);
@@ -160,7 +160,7 @@ pub fn contents(loaded: &Loaded) -> (i64, BTreeMap<String, String>) {
     (keyspace.revision(), pairs.map(|pair| (text(pair.key()), text(pair.value()))).collect())
 }
 
-/// Compares a section of docs/damage.md with `table`, or rewrites it.
+/// Compares a section of docs/operating/damage.md with `table`, or rewrites it.
 pub fn page(title: &str, head: &str, rows: &[String]) {
     let section = format!("## {title}\n\n{head}\n{}\n", rows.join("\n"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);

@@ -24,7 +24,7 @@ use std::{
 #[command(after_help = "\
 Examples:
   cargo etcdsim-bugs bugs --only commit_old_term --catches 3
-  cargo etcdsim-bugs bugs --shrink 20s --out docs/seeded-bugs.md --numbers simtests/museum/found.json
+  cargo etcdsim-bugs bugs --shrink 20s --out docs/testing/seeded-bugs.md --numbers simtests/museum/found.json
   cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
                               compares `run --explore` with plain seeds
   cargo etcdsim-bugs bugs --check simtests/museum/found.json

@@ -1,4 +1,4 @@
-//! The defaults of HTTP/1, HTTP/2, gRPC and TLS in `docs/protocols.md`, as raw bytes on every listener. The expected
+//! The defaults of HTTP/1, HTTP/2, gRPC and TLS in `docs/reference/protocols.md`, as raw bytes on every listener. The expected
 //! values are those of etcd 3.7.1, except in the tests whose names begin with `unlike_etcd`.
 mod http1;
 mod http2;

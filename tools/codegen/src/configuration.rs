@@ -1,4 +1,4 @@
-//! Writes `docs/configuration.md` from the flag tables in `src/config`, so that the page and `etcd --help` agree.
+//! Writes `docs/reference/configuration.md` from the flag tables in `src/config`, so that the page and `etcd --help` agree.
 //!
 //! The tables are read as text: linking the server would build it before every check of the generated files.
 
@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::Failure;
 
 /// The path of the page, below the workspace root.
-pub const PAGE: &str = "docs/configuration.md";
+pub const PAGE: &str = "docs/reference/configuration.md";
 
 const TABLES: &str = "src/config";
 

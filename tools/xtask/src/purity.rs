@@ -11,7 +11,7 @@ use crate::Failure;
 use crate::cargo::cargo_command;
 
 /// Lists the purpose of every dependency.
-const DEPENDENCY_RECORD: &str = "docs/adr/0001-dependencies.md";
+const DEPENDENCY_RECORD: &str = "docs/internals/adr/0001-dependencies.md";
 
 struct Rule {
     package: &'static str,

@@ -92,6 +92,6 @@ mod tests {
         check(".ci/run", "#!/usr/bin/env bash\n", &["shellcheck"]);
         check("scripts/tool.py", "#!/usr/bin/env python3\n", &["ruff", "mypy"]);
         check("tests/clients/python/areas.py", "", &["ruff"]);
-        check("docs/running.md", "see run.sh\n", &[]);
+        check("docs/testing/real-clusters.md", "see run.sh\n", &[]);
     }
 }

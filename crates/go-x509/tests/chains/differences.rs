@@ -4,7 +4,7 @@ use super::verdict::Difference;
 
 pub struct Meant {
     pub name: &'static str,
-    /// The beginning of the row that explains it in `docs/differences.md`.
+    /// The beginning of the row that explains it in `docs/reference/differences.md`.
     pub row: &'static str,
     /// The second parameter is the case in words.
     pub covers: fn(&Difference, &str) -> bool,
@@ -30,11 +30,11 @@ pub const MEANT: &[Meant] = &[
 
 #[test]
 fn each_difference_has_its_row() {
-    let document = include_str!("../../../../docs/differences.md");
+    let document = include_str!("../../../../docs/reference/differences.md");
     for meant in MEANT {
         assert!(
             document.contains(&format!("\n| {}", meant.row)),
-            "docs/differences.md does not explain {}",
+            "docs/reference/differences.md does not explain {}",
             meant.name
         );
     }

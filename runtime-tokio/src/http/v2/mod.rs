@@ -1,5 +1,5 @@
 //! `--enable-v2`: the API of etcd 2, kept in keys below one prefix. Every change is one transaction, so it is atomic on
-//! any member; indexes are revisions. `docs/formats/v2.md` describes the keys.
+//! any member; indexes are revisions. `docs/reference/formats/v2.md` describes the keys.
 mod deletion;
 mod error;
 mod event;

@@ -1,4 +1,4 @@
-//! Nodes of the v2 tree: how they are stored and how clients see them. `docs/formats/v2.md` describes the records.
+//! Nodes of the v2 tree: how they are stored and how clients see them. `docs/reference/formats/v2.md` describes the records.
 use super::path::Path;
 use crate::{answer, clock};
 use bytes::Bytes;

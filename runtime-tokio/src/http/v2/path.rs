@@ -6,7 +6,7 @@ use detcd_core::KeyRange;
 pub const RESERVED: &[u8] = b"/_v2/";
 /// The prefix of a node's path in its key.
 const TREE: &[u8] = b"/_v2/keys";
-/// The key that records the last deletion; see `docs/formats/v2.md`.
+/// The key that records the last deletion; see `docs/reference/formats/v2.md`.
 pub const DELETED: Bytes = Bytes::from_static(b"/_v2/deleted");
 /// A key that is written together with each in-order key.
 pub const ORDERED: Bytes = Bytes::from_static(b"/_v2/ordered");

@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn every_checker_of_the_manual_has_a_rule() {
-        let manual = include_str!("../../../../docs/simulator-checks.md");
+        let manual = include_str!("../../../../docs/testing/simulator-checks.md");
         let (_, table) = manual.split_once("## Names in failures").expect("the manual has this section");
         let rows =
             table.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));

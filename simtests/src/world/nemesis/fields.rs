@@ -1,4 +1,4 @@
-//! Finds the fields of a member's files. It follows docs/formats, and shares no code with the readers under test.
+//! Finds the fields of a member's files. It follows docs/reference/formats, and shares no code with the readers under test.
 use crate::plan::faults::Field;
 use std::ops::Range;
 

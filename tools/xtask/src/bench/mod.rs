@@ -27,7 +27,7 @@ use table::{Group, Row, Table};
 pub const HELP: &str = "\
 Runs both servers on free loopback ports, puts one of them under load at a time, in turn, and prints medians. A ratio \
 below 1 means that this etcd needs less. Servers under load are compared by the CPU time that they need per request, which \
-depends less on the machine and its other work than throughput does. docs/performance.md describes the method.
+depends less on the machine and its other work than throughput does. docs/operating/performance.md describes the method.
 
 Examples:
   cargo xtask bench --against /usr/bin/etcd                      everything, in about 90 minutes

@@ -82,7 +82,7 @@ fn the_archive_is_laid_out_as_etcds() {
     assert_eq!(file("etcdutl"), &(0o755, b"tool".to_vec()));
     assert!(file("README.md").1.starts_with(b"# detcd"));
     assert_eq!(file("docs/").0, 0o755);
-    assert_eq!(file("docs/operating.md").0, 0o644);
+    assert_eq!(file("docs/operating/guide.md").0, 0o644);
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub fn wheel(root: &Path, release: &Release, binaries: &Binaries) -> Result<Arti
          Description-Content-Type: text/markdown\n\n{}",
         release.version,
         env!("CARGO_PKG_LICENSE"),
-        String::from_utf8_lossy(&read(&root.join("docs/serving.md"))?)
+        String::from_utf8_lossy(&read(&root.join("docs/testing/applications.md"))?)
     );
     let tags: String = platforms.iter().map(|platform| format!("Tag: py3-none-{platform}\n")).collect();
     let described = [

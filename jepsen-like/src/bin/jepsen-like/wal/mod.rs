@@ -1,5 +1,5 @@
 //! The requests that took effect, in order, from the write-ahead logs in the members' data directories.
-//! docs/formats/wal.md describes the format.
+//! docs/reference/formats/wal.md describes the format.
 
 mod requests;
 mod segment;
