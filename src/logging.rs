@@ -3,7 +3,7 @@
 mod journal;
 mod rotation;
 
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::process::{
     clock,
     log::{self, FIELDS, Queue},
     recorder,
@@ -360,7 +360,7 @@ mod tests {
     #[test]
     fn lines_have_etcds_formats() {
         let fields = [("name", Value::from("a\"b")), ("list", Value::from(vec!["x", "y"]))];
-        let caller = caller("runtime-tokio/src/net/dial.rs", 12);
+        let caller = caller("runtime-tokio/src/peer/dial.rs", 12);
         let head = ["info", "1970-01-01T00:00:00.000001Z", &caller, "hello\n"];
         assert_eq!(
             json_line(head, &fields),

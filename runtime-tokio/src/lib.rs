@@ -3,50 +3,24 @@
 //!
 //! This crate is internal to detcd, and its interface can change.
 
-pub mod answer;
-pub mod arguments;
-pub mod client_tls;
-pub mod clock;
-pub mod codec;
+pub mod api;
 pub mod disk;
-pub mod dns;
-pub mod forward_proxy;
-pub mod free_lists;
-pub mod grpc;
-mod handoff;
-pub mod http;
 pub mod jwt;
-pub mod log;
-pub mod memory;
-pub mod net;
 pub mod observe;
-mod passwords;
-mod percent;
-pub mod profile;
-mod read_to_end;
-pub mod recorder;
-mod relay;
-pub mod reload;
+pub mod peer;
+pub mod process;
+pub mod protocol;
 pub mod runtime;
-mod seeded_bugs;
-pub mod socket;
-mod steps;
-pub mod stop;
-pub mod threads;
-pub mod tls;
-pub mod workers;
+pub mod transport;
 
 #[cfg(test)]
 mod testing;
 
+pub use process::Running;
 pub use runtime::Tokio;
 
 use detcd_core::Config;
 use detcd_driver::{Authentication, Fault, Node};
-use std::{future::Future, pin::Pin};
-
-/// A boxed future. The box compiles the code behind it once, with this crate, instead of with every caller.
-pub type Running<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Starts a member on threads of its own; see [`detcd_driver::start_with`].
 pub fn start(
@@ -57,24 +31,24 @@ pub fn start(
     Box::pin(detcd_driver::start_with(runtime, config, authentication))
 }
 
-/// Serves the other members; see [`net::serve`].
+/// Serves the other members; see [`peer::serve`].
 pub fn serve_peers(
-    listener: impl Into<socket::Listener>,
-    security: tls::Security,
-    opening: net::Opening<Node<Tokio>>,
-    threads: net::Threads,
-    stopping: stop::Stopping,
+    listener: impl Into<transport::socket::Listener>,
+    security: transport::tls::Security,
+    opening: peer::Opening<Node<Tokio>>,
+    threads: peer::Threads,
+    stopping: process::stop::Stopping,
 ) -> Running<()> {
     start_serving_peers(listener.into(), security, opening, threads, stopping)
 }
 
 /// Has no type parameter, so that this crate compiles the code behind the box.
 fn start_serving_peers(
-    listener: socket::Listener,
-    security: tls::Security,
-    opening: net::Opening<Node<Tokio>>,
-    threads: net::Threads,
-    stopping: stop::Stopping,
+    listener: transport::socket::Listener,
+    security: transport::tls::Security,
+    opening: peer::Opening<Node<Tokio>>,
+    threads: peer::Threads,
+    stopping: process::stop::Stopping,
 ) -> Running<()> {
-    Box::pin(net::serve(listener, security, opening, threads, stopping))
+    Box::pin(peer::serve(listener, security, opening, threads, stopping))
 }

@@ -1,14 +1,16 @@
 //! [`Runtime`](detcd_driver::Runtime) on tokio.
 use crate::{
-    clock::{self, Clock},
     disk::DataDir,
-    handoff::Handoff,
-    log::{fatal, log_line},
-    net::Net,
-    passwords::Hashers,
-    recorder::Recorder,
-    steps,
-    threads::{self, Reactors},
+    peer::Net,
+    process::{
+        clock::{self, Clock},
+        handoff::Handoff,
+        log::{fatal, log_line},
+        passwords::Hashers,
+        recorder::Recorder,
+        steps,
+        threads::{self, Reactors},
+    },
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment};
@@ -114,7 +116,7 @@ impl Runtime for Tokio {
     }
 
     fn wake_after_batch(waker: Waker) {
-        crate::relay::wake_after_ready_tasks(waker);
+        crate::process::relay::wake_after_ready_tasks(waker);
     }
 
     fn wake_together(&self, wakers: &mut Vec<Waker>) {
@@ -143,7 +145,7 @@ impl Runtime for Tokio {
     }
 
     fn spawn_worker(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        crate::workers::spawn(task);
+        crate::process::workers::spawn(task);
     }
 
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
@@ -176,7 +178,7 @@ impl Runtime for Tokio {
     }
 
     fn memory_used(&self) -> Option<u64> {
-        crate::memory::used()
+        crate::process::memory::used()
     }
 
     fn recording(&self) -> Option<Recording> {

@@ -9,10 +9,12 @@ use detcd_driver::{
 use detcd_runtime_tokio::{
     Tokio,
     disk::DataDir,
-    net::{Identity, Net, PeerFront, Threads, opening, serve},
-    stop::{Stop, stop},
-    threads::Reactors,
-    tls::Security,
+    peer::{Identity, Net, PeerFront, Threads, opening, serve},
+    process::{
+        stop::{Stop, stop},
+        threads::Reactors,
+    },
+    transport::tls::Security,
 };
 use std::{
     fs,

@@ -1,5 +1,5 @@
 //! The server.
-use detcd_runtime_tokio::{log, profile::Sampled};
+use detcd_runtime_tokio::process::{log, profile::Sampled};
 use std::process::ExitCode;
 
 #[cfg(not(feature = "mimalloc"))]
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 #[cfg(feature = "mimalloc")]
 #[allow(unsafe_code, reason = "allocators have no safe interface")]
 mod memory {
-    use detcd_runtime_tokio::{free_lists::FreeLists, memory, threads};
+    use detcd_runtime_tokio::process::{free_lists::FreeLists, memory, threads};
     use mimalloc::MiMalloc;
     use std::{
         alloc::{GlobalAlloc, Layout},

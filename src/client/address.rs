@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use detcd_core::urls;
-use detcd_runtime_tokio::{forward_proxy::Proxies, socket};
+use detcd_runtime_tokio::transport::{forward_proxy::Proxies, socket};
 use tonic::transport::Endpoint;
 
 use crate::cli::Exit;

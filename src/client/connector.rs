@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use detcd_runtime_tokio::client_tls::ClientTls;
-use detcd_runtime_tokio::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::socket::{self, Options, Stream};
-use detcd_runtime_tokio::tls;
+use detcd_runtime_tokio::transport::client_tls::ClientTls;
+use detcd_runtime_tokio::transport::forward_proxy::{Proxies, Proxy};
+use detcd_runtime_tokio::transport::socket::{self, Options, Stream};
+use detcd_runtime_tokio::transport::tls;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;

@@ -4,8 +4,8 @@
 use std::io;
 use std::time::Duration;
 
-use detcd_runtime_tokio::client_tls::ClientTls;
-use detcd_runtime_tokio::tls;
+use detcd_runtime_tokio::transport::client_tls::ClientTls;
+use detcd_runtime_tokio::transport::tls;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};

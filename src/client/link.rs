@@ -1,13 +1,13 @@
 //! The services behind one connection.
 
-use detcd_runtime_tokio::grpc::clients::AuthClient;
-use detcd_runtime_tokio::grpc::clients::ClusterClient;
-use detcd_runtime_tokio::grpc::clients::ElectionClient;
-use detcd_runtime_tokio::grpc::clients::KvClient;
-use detcd_runtime_tokio::grpc::clients::LeaseClient;
-use detcd_runtime_tokio::grpc::clients::LockClient;
-use detcd_runtime_tokio::grpc::clients::MaintenanceClient;
-use detcd_runtime_tokio::grpc::clients::WatchClient;
+use detcd_runtime_tokio::api::grpc::clients::AuthClient;
+use detcd_runtime_tokio::api::grpc::clients::ClusterClient;
+use detcd_runtime_tokio::api::grpc::clients::ElectionClient;
+use detcd_runtime_tokio::api::grpc::clients::KvClient;
+use detcd_runtime_tokio::api::grpc::clients::LeaseClient;
+use detcd_runtime_tokio::api::grpc::clients::LockClient;
+use detcd_runtime_tokio::api::grpc::clients::MaintenanceClient;
+use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::transport::Channel;
 
 /// Makes the gRPC clients of one connection. `response_limit`: the maximum size of a response in bytes.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use detcd_runtime_tokio::client_tls::ClientTls;
-use detcd_runtime_tokio::tls::ClientFiles;
+use detcd_runtime_tokio::transport::client_tls::ClientTls;
+use detcd_runtime_tokio::transport::tls::ClientFiles;
 
 use super::address::Address;
 use crate::cli::Exit;

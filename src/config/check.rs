@@ -21,7 +21,7 @@ pub fn run(command: Values) -> ExitCode {
     let quiet = logging::Flags::with_level("error");
     let report = logging::start(&quiet).and_then(|()| report(command, std::env::vars_os().collect()));
     // The logged cause precedes the error.
-    detcd_runtime_tokio::log::flush();
+    detcd_runtime_tokio::process::log::flush();
     match report {
         Ok(Report { settings, remarks }) => {
             for remark in remarks {

@@ -1,6 +1,6 @@
 //! The flags by which the members of a new cluster find each other. Errors have etcd's texts.
 use super::Values;
-use detcd_runtime_tokio::tls::ClientFiles;
+use detcd_runtime_tokio::transport::tls::ClientFiles;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! These flags reach the part that acts on them, whose own tests show the effect.
 use super::*;
 use detcd_core::Retention;
-use detcd_runtime_tokio::{clock, tls};
+use detcd_runtime_tokio::{process::clock, transport::tls};
 
 fn settings(args: &[&str]) -> Settings {
     Settings::from_args(args).unwrap()

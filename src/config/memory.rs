@@ -2,7 +2,7 @@
 use super::Values;
 use detcd_core::{Config, DiskBudget, Limits, MemoryBudget};
 use detcd_driver::ArchiveSettings;
-use detcd_runtime_tokio::memory;
+use detcd_runtime_tokio::process::memory;
 
 /// The program and its buffers alone fill much of a lower limit.
 const LEAST_BYTES: u64 = 32 << 20;

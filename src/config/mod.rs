@@ -29,8 +29,8 @@ use crate::{
 };
 use detcd_core::{ClusterId, Config, Member, MemberId, Span, version};
 use detcd_runtime_tokio::{
-    http::{Access, Limits},
-    net,
+    api::http::{Access, Limits},
+    peer,
 };
 use flags::{Flag, Kind};
 use observation::Observation;
@@ -552,10 +552,10 @@ fn snapshot_catchup_entries(values: &Values) -> Result<u64, String> {
 /// Raises a timeout to the default, as etcd does: peers send a heartbeat three times within the default.
 fn peer_timeout(values: &Values, name: &str) -> Duration {
     let given = values.duration(name);
-    if given < net::TIMEOUT {
-        tracing::info!("{name} increased to minimum value: {:?}", net::TIMEOUT);
+    if given < peer::TIMEOUT {
+        tracing::info!("{name} increased to minimum value: {:?}", peer::TIMEOUT);
     }
-    given.max(net::TIMEOUT)
+    given.max(peer::TIMEOUT)
 }
 
 /// Converts a duration; zero becomes `None`.

@@ -7,7 +7,7 @@ use detcd_runtime_tokio::{
         audit::AuditLog,
         spans::{ALL, Tracer},
     },
-    recorder,
+    process::recorder,
 };
 use std::{
     io::{self, Write},

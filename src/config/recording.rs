@@ -1,6 +1,6 @@
 //! The flags of the recorder, `--record*`.
 use super::Values;
-use detcd_runtime_tokio::recorder::{Recorder, Settings};
+use detcd_runtime_tokio::process::recorder::{Recorder, Settings};
 use std::path::PathBuf;
 
 /// `None`: the member is not recorded.

@@ -1,6 +1,6 @@
 use super::*;
 use crate::server::listen::Listeners;
-use detcd_runtime_tokio::tls::Versions;
+use detcd_runtime_tokio::transport::tls::Versions;
 
 fn values(args: &[&str]) -> Result<Values, UsageError> {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();

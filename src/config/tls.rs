@@ -2,8 +2,8 @@
 use super::{Settings, Values};
 use crate::{go::quote, urls};
 use detcd_runtime_tokio::{
-    reload::Reload,
-    tls::{self, Suites, Versions, is_suite, self_signed},
+    process::reload::Reload,
+    transport::tls::{self, Suites, Versions, is_suite, self_signed},
 };
 use std::{path::Path, sync::Arc};
 

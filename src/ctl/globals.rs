@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args};
-use detcd_runtime_tokio::tls::ClientFiles;
+use detcd_runtime_tokio::transport::tls::ClientFiles;
 
 use super::password;
 use super::print::{Format, Printer};

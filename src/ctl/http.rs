@@ -3,9 +3,9 @@
 use std::io;
 use std::slice;
 
-use detcd_runtime_tokio::client_tls::ClientTls;
-use detcd_runtime_tokio::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::socket::{self, Options, Stream};
+use detcd_runtime_tokio::transport::client_tls::ClientTls;
+use detcd_runtime_tokio::transport::forward_proxy::{Proxies, Proxy};
+use detcd_runtime_tokio::transport::socket::{self, Options, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 

@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, request_op,
 };
 use detcd_proto::mvccpb::event::EventType;
-use detcd_runtime_tokio::tls::ClientFiles;
+use detcd_runtime_tokio::transport::tls::ClientFiles;
 
 use super::context::Context;
 use super::globals::identity;

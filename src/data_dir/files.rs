@@ -10,7 +10,7 @@ use detcd_driver::Level;
 use detcd_driver::startup::{Files, Scratch};
 use detcd_runtime_tokio::{
     disk::{OsFileSystem, release_mapped_pages},
-    memory,
+    process::memory,
 };
 use sha2::{Digest as _, Sha256};
 

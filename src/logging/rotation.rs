@@ -1,7 +1,7 @@
 //! `--enable-log-rotation`: a log file that gets a new name when it is large. Names and settings are those of lumberjack, the
 //! library that etcd uses.
 use crate::go::describe;
-use detcd_runtime_tokio::clock;
+use detcd_runtime_tokio::process::clock;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::Value;
 use std::{

@@ -1,6 +1,6 @@
 //! Reports the state of the service to systemd, by the protocol of `sd_notify(3)`.
 use detcd_core::{ClientError, Span};
-use detcd_driver::{Node, meters::Direction};
+use detcd_driver::{Node, observe::meters::Direction};
 use detcd_runtime_tokio::Tokio;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::{

@@ -28,6 +28,6 @@ pub fn end_by(signal: i32) -> Result<(), String> {
     if std::process::id() == 1 || cfg!(profile_generate) {
         return Ok(());
     }
-    detcd_runtime_tokio::log::flush();
+    detcd_runtime_tokio::process::log::flush();
     signal_hook::low_level::emulate_default_handler(signal).map_err(|error| error.to_string())
 }

@@ -1,6 +1,6 @@
 //! The endpoints to start with: those in the DNS records of a domain, or those of the flags.
 use crate::dns::srv;
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::transport::{
     socket::{self, Options},
     tls::{self, ClientFiles},
 };

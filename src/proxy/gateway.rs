@@ -7,9 +7,11 @@ use crate::{
     urls,
 };
 use detcd_runtime_tokio::{
-    dns::Resolver,
-    socket::{self, Budget, Listener, Options, Port, Stream},
-    threads::Reactors,
+    process::threads::Reactors,
+    transport::{
+        dns::Resolver,
+        socket::{self, Budget, Listener, Options, Port, Stream},
+    },
     warn_throttled,
 };
 use std::{

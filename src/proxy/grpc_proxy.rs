@@ -23,15 +23,22 @@ use crate::{
 };
 use detcd_proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest, RangeResponse};
 use detcd_runtime_tokio::{
-    client_tls::ClientTls,
-    grpc::front::Front,
-    http::{self, Handler, Limits, ProxyMetrics},
-    profile,
-    reload::{Reload, Reloader},
-    socket::{self, Budget, Listener, Options, Port},
-    stop::{Stopping, stop},
-    threads::Reactors,
-    tls::{self, ClientFiles, Security, Suites, Tls, Versions, common_name, is_suite, self_signed},
+    api::{
+        grpc::front::Front,
+        http::{self, Handler, Limits},
+        metrics::ProxyMetrics,
+    },
+    process::{
+        profile,
+        reload::{Reload, Reloader},
+        stop::{Stopping, stop},
+        threads::Reactors,
+    },
+    transport::{
+        client_tls::ClientTls,
+        socket::{self, Budget, Listener, Options, Port},
+        tls::{self, ClientFiles, Security, Suites, Tls, Versions, common_name, is_suite, self_signed},
+    },
 };
 use std::{ffi::OsString, net::TcpListener, path::Path, sync::Arc, time::Duration};
 use tokio::time::sleep;

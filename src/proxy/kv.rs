@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, request_op::Request as Asked,
 };
-use detcd_runtime_tokio::{grpc, http::ProxyMetrics};
+use detcd_runtime_tokio::api::{grpc, metrics::ProxyMetrics};
 use std::sync::{Arc, Mutex};
 use tonic::{Request, Response, Status};
 

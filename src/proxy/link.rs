@@ -1,7 +1,7 @@
 //! One endpoint of the cluster and its connection, which is dialled again whenever it breaks.
 use super::AbortOnDrop;
 use crate::client::{Address, Connector, with_http2_settings};
-use detcd_runtime_tokio::client_tls::ClientTls;
+use detcd_runtime_tokio::transport::client_tls::ClientTls;
 use std::{
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,

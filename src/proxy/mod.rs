@@ -25,8 +25,8 @@ use crate::{
 };
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_runtime_tokio::{
-    arguments::arguments,
-    socket::{self, Options},
+    process::arguments::arguments,
+    transport::socket::{self, Options},
 };
 use std::{ffi::OsString, net::TcpListener, process::ExitCode};
 use tokio::task::AbortHandle;
@@ -73,7 +73,7 @@ pub fn main() -> ExitCode {
         Err(error) => return refuse(line, &error),
     };
     // The log precedes the final error.
-    detcd_runtime_tokio::log::flush();
+    detcd_runtime_tokio::process::log::flush();
     finish(result)
 }
 

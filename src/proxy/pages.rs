@@ -3,10 +3,12 @@ use super::{caller::Caller, keyspace::Keyspace, link::KeptLink, path};
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
 use detcd_runtime_tokio::{
-    answer::{self, Answer},
-    client_tls::ClientTls,
-    http::ProxyMetrics,
-    socket::{self, Options, Stream},
+    api::metrics::ProxyMetrics,
+    protocol::response::{self, Answer},
+    transport::{
+        client_tls::ClientTls,
+        socket::{self, Options, Stream},
+    },
 };
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
@@ -41,12 +43,12 @@ pub struct Pages {
 impl Pages {
     pub async fn answer(&self, method: &Method, path: &str) -> Answer {
         match path {
-            "/health" | "/proxy/health" if method != Method::GET => answer::method_not_allowed("GET"),
-            "/health" => answer::health(self.check_read().await),
-            "/proxy/health" => answer::health(self.check().await),
+            "/health" | "/proxy/health" if method != Method::GET => response::method_not_allowed("GET"),
+            "/health" => response::health(self.check_read().await),
+            "/proxy/health" => response::health(self.check().await),
             "/metrics" => self.metrics_of_member().await,
             "/proxy/metrics" => self.metrics.page(),
-            _ => answer::not_found(),
+            _ => response::not_found(),
         }
     }
 
@@ -80,7 +82,7 @@ impl Pages {
     async fn metrics_of_member(&self) -> Answer {
         for link in self.keyspace.upstream.links().iter() {
             if let Ok(Ok(text)) = timeout(METRICS_TIMEOUT, self.fetch(link, "/metrics")).await {
-                let mut answer = answer::plain(StatusCode::OK, text);
+                let mut answer = response::plain(StatusCode::OK, text);
                 let headers = answer.headers_mut();
                 let kind = HeaderValue::from_static("text/plain; version=0.0.4");
                 headers.insert(header::CONTENT_TYPE, kind);
@@ -88,7 +90,7 @@ impl Pages {
                 return answer;
             }
         }
-        answer::text(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
+        response::text(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
     }
 
     async fn fetch(&self, link: &KeptLink, path: &str) -> io::Result<String> {

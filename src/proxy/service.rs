@@ -17,9 +17,12 @@ use detcd_proto::{
 };
 use detcd_runtime_tokio::{
     Running,
-    grpc::front::{Front, server_streaming, streaming, unary},
-    http::{Client, Respond, encoding},
-    profile,
+    api::{
+        grpc::front::{Front, server_streaming, streaming, unary},
+        http::{Client, Respond},
+    },
+    process::profile,
+    protocol::encoding,
 };
 use std::{sync::Arc, time::Instant};
 use tonic::{
@@ -45,7 +48,7 @@ impl Respond for Service {
         Box::pin(async move {
             if !client.is_call(&request) {
                 if profile::serves(request.uri().path()) {
-                    return profile::answer(request).await.map(Body::new);
+                    return detcd_runtime_tokio::api::pprof::answer(request).await.map(Body::new);
                 }
                 return page(&self.pages, request).await;
             }

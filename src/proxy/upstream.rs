@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use detcd_proto::Message;
-use detcd_runtime_tokio::{codec::Codec, grpc::front::relayed};
+use detcd_runtime_tokio::{api::grpc::front::relayed, protocol::codec::Codec};
 use http_body_util::{BodyExt as _, Full, Limited};
 use std::{
     error::Error as _,

@@ -6,11 +6,10 @@ use detcd_driver::{
     startup::{ArchiveRestore, Asker, Files, Flags, Force, Host, Joining, Remote},
 };
 use detcd_runtime_tokio::{
-    Running, clock,
+    Running,
     disk::OsFileSystem,
-    log::log_line,
-    net::{self, Dialer},
-    stop::Stop,
+    peer::{self, Dialer},
+    process::{clock, log::log_line, stop::Stop},
 };
 use std::{net::IpAddr, pin::Pin, time::Duration};
 use tokio::task::JoinHandle;
@@ -36,11 +35,11 @@ impl Host for Machine {
     }
 
     fn members<'a>(&'a self, url: &'a str, asker: Asker) -> Answer<'a, Option<Remote>> {
-        Box::pin(net::member_list(url, asker, &self.0))
+        Box::pin(peer::member_list(url, asker, &self.0))
     }
 
     fn versions<'a>(&'a self, members: &'a [Member], asker: Asker) -> Answer<'a, Vec<(MemberId, Versions)>> {
-        Box::pin(net::versions(members, asker, &self.0))
+        Box::pin(peer::versions(members, asker, &self.0))
     }
 
     fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String> {

@@ -3,7 +3,7 @@ use crate::{
     config::{Certificates, Settings},
     urls::{self, is_secure},
 };
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::transport::{
     socket::{self, Listener, Options, Port},
     tls::{Security, Tls},
 };

@@ -11,8 +11,11 @@ use crate::{
     proxy,
 };
 use detcd_runtime_tokio::{
-    arguments, profile, socket,
-    threads::{self, Reactors},
+    process::{
+        arguments, profile,
+        threads::{self, Reactors},
+    },
+    transport::socket,
 };
 use listen::Listeners;
 use std::{

@@ -17,17 +17,23 @@ use detcd_driver::{
 };
 use detcd_runtime_tokio::{
     Running, Tokio,
+    api::{
+        grpc::Services,
+        http::{self, Clients, Handler, Kind, Traffic},
+        metrics::Metrics,
+        v2,
+    },
     disk::DataDir,
-    grpc::Services,
-    http::{self, Clients, Handler, Kind, Metrics, Traffic, v2},
-    net::{self, Dialer, Net},
     observe::Observers,
-    recorder::Recorder,
-    reload::{Reload, Reloader},
+    peer::{self, Dialer, Net},
+    process::{
+        recorder::Recorder,
+        reload::{Reload, Reloader},
+        stop,
+        threads::Reactors,
+    },
     serve_peers,
-    socket::Port,
-    stop,
-    threads::Reactors,
+    transport::socket::Port,
 };
 use std::{
     future::poll_fn,
@@ -109,14 +115,14 @@ pub async fn start(
     };
     let budget = settings.memory_limit.map(detcd_core::MemoryBudget::of_limit);
     if let Some(budget) = budget {
-        detcd_runtime_tokio::memory::conserve(budget.limit);
+        detcd_runtime_tokio::process::memory::conserve(budget.limit);
     }
     let files = startup::Files { memory: &move || budget, ..FILES };
     let Prepared { disk, owner, backend } = startup::prepare(files, &machine, flags, lock).await?;
     let (stop, stopping) = stop::stop();
-    let (opener, opening) = net::opening();
+    let (opener, opening) = peer::opening();
     let peer_threads =
-        net::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
+        peer::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
     let mut peers = Vec::new();
     for (listener, security) in
         asynchronous(&listeners.peer, Port::Peer, reactors.consensus())?.into_iter().chain(peer_sockets)
@@ -146,7 +152,7 @@ pub async fn start(
     config.force_new_cluster = forcing.is_due;
     let (authentication, signer) = settings.authentication()?;
     log_settings(settings, &config, owner.is_some());
-    let identity = net::Identity {
+    let identity = peer::Identity {
         member: config.me.id,
         cluster: config.cluster_id,
         peer_urls: settings.advertise_peer_urls.clone(),

@@ -2,7 +2,7 @@
 pub mod bootstrap;
 
 use detcd_core::urls::BadUrl;
-use detcd_runtime_tokio::{dns::Resolver, socket};
+use detcd_runtime_tokio::transport::{dns::Resolver, socket};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},

@@ -10,7 +10,7 @@ use detcd_proto::{
     },
 };
 use detcd_runtime_tokio::{
-    grpc::clients::{AuthClient, ClusterClient, KvClient, LeaseClient, MaintenanceClient, WatchClient},
+    api::grpc::clients::{AuthClient, ClusterClient, KvClient, LeaseClient, MaintenanceClient, WatchClient},
     jwt::{Jwt, Method},
 };
 use std::time::{Duration, SystemTime};

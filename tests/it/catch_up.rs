@@ -2,7 +2,7 @@
 
 use crate::support::{Folder, Member, TIMEOUT, started_cluster};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::grpc::clients::MaintenanceClient;
+use detcd_runtime_tokio::api::grpc::clients::MaintenanceClient;
 use std::time::{Duration, Instant};
 use tonic::Code;
 

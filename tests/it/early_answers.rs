@@ -1,6 +1,6 @@
 //! Answers to requests whose body the server does not want: the client gets them while it still sends.
 use crate::support::{Folder, Member, alone, proxy};
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::transport::{
     socket::Stream,
     tls::{Client, ClientFiles},
 };

@@ -1,7 +1,7 @@
 //! Rarely used requests.
 use crate::support::{Folder, Member, started, started_cluster};
 use detcd_proto::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
-use detcd_runtime_tokio::grpc::clients::{ClusterClient, MaintenanceClient};
+use detcd_runtime_tokio::api::grpc::clients::{ClusterClient, MaintenanceClient};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 

@@ -4,8 +4,8 @@ use crate::support::{
 };
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::{
-    grpc::clients::{KvClient, MaintenanceClient},
-    socket::descriptor_limit,
+    api::grpc::clients::{KvClient, MaintenanceClient},
+    transport::socket::descriptor_limit,
 };
 use std::{
     io::{Read as _, Write as _},

@@ -25,7 +25,7 @@ async fn write(members: Arc<Mutex<Vec<String>>>, acked: Acked, stop: Arc<AtomicB
         let put =
             pb::PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let mut kv = detcd_runtime_tokio::grpc::clients::KvClient::new(channel.connect_lazy());
+        let mut kv = detcd_runtime_tokio::api::grpc::clients::KvClient::new(channel.connect_lazy());
         if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_millis(500), kv.put(put)).await {
             acked.lock().unwrap().push((key, value));
         }

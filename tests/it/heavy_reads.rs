@@ -2,7 +2,7 @@
 use crate::support::{Folder, Member, in_time, json, started};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
-use detcd_runtime_tokio::grpc::clients::KvClient;
+use detcd_runtime_tokio::api::grpc::clients::KvClient;
 use std::time::Duration;
 use tonic::codec::CompressionEncoding::Gzip;
 

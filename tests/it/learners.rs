@@ -2,7 +2,7 @@
 
 use crate::support::{Folder, Member, error_of, free_port, get, in_time, put, retry, started, stdout_of};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
-use detcd_runtime_tokio::grpc::clients::WatchClient;
+use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
 
 const REFUSED: &str = "etcdserver: rpc not supported for learner";

@@ -1,7 +1,7 @@
 //! Many renewals on one stream: at the leader, through a follower and a proxy, and while the leader hangs.
 use crate::support::{Folder, Member, cluster, free_port, in_time, load, proxy, put, started_cluster};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::grpc::clients::LeaseClient;
+use detcd_runtime_tokio::api::grpc::clients::LeaseClient;
 use futures_util::{StreamExt as _, stream};
 use std::{
     io::{Read as _, Write as _},

@@ -5,7 +5,7 @@ use detcd_proto::{
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
     v3lockpb::{LockRequest, UnlockRequest},
 };
-use detcd_runtime_tokio::grpc::clients::{ElectionClient, LeaseClient, LockClient};
+use detcd_runtime_tokio::api::grpc::clients::{ElectionClient, LeaseClient, LockClient};
 use std::{
     io::Read as _,
     process::{Child, Command, Stdio},

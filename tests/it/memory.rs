@@ -2,7 +2,7 @@
 
 use crate::support::{Folder, Member, alone, error_of, hash_kv, in_time, json, put, started, stdout_of};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
-use detcd_runtime_tokio::grpc::clients::WatchClient;
+use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
 
 const LIMIT: u64 = 128 << 20;

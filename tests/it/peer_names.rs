@@ -3,7 +3,7 @@ use crate::{
     support::{Folder, alone},
     tls::issue,
 };
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::transport::{
     socket::Stream,
     tls::{Client, ClientFiles, PEER, Security, Settings, Tls},
 };

@@ -78,7 +78,7 @@ async fn write_grpc(member: KvClient, stop: usize, client: usize) -> Option<Unwr
     None
 }
 
-type KvClient = detcd_runtime_tokio::grpc::clients::KvClient<tonic::transport::Channel>;
+type KvClient = detcd_runtime_tokio::api::grpc::clients::KvClient<tonic::transport::Channel>;
 
 /// The member that leads.
 fn leader(members: &[Member], runtime: &Runtime) -> usize {

@@ -7,8 +7,8 @@ use detcd_proto::{
     v3lockpb::{LockRequest, UnlockRequest},
 };
 use detcd_runtime_tokio::{
-    codec::Codec,
-    grpc::clients::{ElectionClient, LeaseClient, LockClient, WatchClient},
+    api::grpc::clients::{ElectionClient, LeaseClient, LockClient, WatchClient},
+    protocol::codec::Codec,
 };
 use std::{net::TcpListener, time::Duration};
 use tokio::{

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb::{
     Compare, InternalRaftRequest, PutRequest, RequestOp, TxnRequest, compare::TargetUnion,
     request_op::Request,
 };
-use detcd_runtime_tokio::recorder::{Recorder, Settings};
+use detcd_runtime_tokio::process::recorder::{Recorder, Settings};
 use std::{fs, path::PathBuf, thread, time::Duration};
 
 fn settings(folder: &Folder, bytes_max: u64) -> Settings {

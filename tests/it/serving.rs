@@ -14,9 +14,11 @@ use detcd_proto::{
     healthpb,
 };
 use detcd_runtime_tokio::{
-    codec::Codec,
-    grpc::clients::{ClusterClient, HealthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient},
-    threads::Reactors,
+    api::grpc::clients::{
+        ClusterClient, HealthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient,
+    },
+    process::threads::Reactors,
+    protocol::codec::Codec,
 };
 use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
 use tokio::{

@@ -2,7 +2,7 @@
 //! logs.
 use crate::support::{Folder, Member, alone, free_port, proxy, started};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::grpc::clients::AuthClient;
+use detcd_runtime_tokio::api::grpc::clients::AuthClient;
 use serde_json::Value;
 use std::{
     fs::{File, OpenOptions, read_to_string},

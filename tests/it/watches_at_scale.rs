@@ -2,7 +2,7 @@
 
 use crate::support::{Folder, Member, in_time, put, started};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request as Op, watch_request::RequestUnion};
-use detcd_runtime_tokio::grpc::clients::WatchClient;
+use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::{Streaming, codec::CompressionEncoding::Gzip, codegen::tokio_stream::iter};
 
 const KEYS: usize = 5000;

@@ -1,7 +1,7 @@
 //! A first-come, first-served semaphore of bytes. Any amount is granted while the total is below the maximum, so a request
 //! that is larger than the maximum still passes.
 use super::lock;
-use crate::mailbox::Mailbox;
+use crate::sync::mailbox::Mailbox;
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, Weak},

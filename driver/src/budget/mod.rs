@@ -1,24 +1,15 @@
-//! Keeps a member within its memory limit and its disk (ADR 18).
+//! The accounts of a member's memory and disk budgets (ADR 18).
 //!
-//! | file | job |
-//! |---|---|
-//! | `monitor` | measures the process and the files, on a dedicated thread |
-//! | `governor` | decides before each turn: NOSPACE, early checkpoints, files to give up, how much log may be added |
-//! | `intake` | holds back the inputs that would add more |
-//! | `admission` | bounds the requests in flight |
-//! | `unread` | bounds the responses that clients have not read |
-//! | `credit` | the semaphore behind those two |
-mod admission;
-mod credit;
-pub mod governor;
-pub mod intake;
-pub mod monitor;
+//! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use the
+//! semaphore in `credit`. In `member`, `monitor` measures the process and the files, `governor` decides before each turn,
+//! and `intake` holds back inputs that would exceed a budget.
+pub mod credit;
 mod unread;
 
-pub use admission::Reserved;
 pub use credit::{Charge, Waiter};
 pub use unread::{Account, Unread};
 
+use crate::Usage;
 use credit::Credit;
 use detcd_core::Config;
 use std::sync::{
@@ -29,21 +20,29 @@ use std::sync::{
 /// The state that the member's tasks share. Sizes are in bytes.
 pub struct Budgets {
     pub unread: Arc<Unread>,
-    writes: Credit,
+    pub writes: Credit,
     /// Requests that are arriving or wait for a credit: the small requests, and the large.
-    arriving: [AtomicU64; 2],
+    pub arriving: [AtomicU64; 2],
     /// The memory that large requests are about to use.
-    reserved: AtomicU64,
+    pub reserved: AtomicU64,
     /// The monitor's last measurements; the governor takes the sample.
-    memory_used: AtomicU64,
-    files_in_memory: AtomicU64,
-    sample: Mutex<Option<monitor::Sample>>,
+    pub memory_used: AtomicU64,
+    pub files_in_memory: AtomicU64,
+    pub sample: Mutex<Option<Sample>>,
     /// The governor's last decisions. `is_full`: the state does not fit.
     pub is_full: AtomicBool,
     pub is_checkpoint_urgent: AtomicBool,
     /// While writes wait for disk space, the index of the newest checkpoint, else 0. Older files must be let go.
     pub releases_below: AtomicU64,
-    is_disk_tight: AtomicBool,
+    pub is_disk_tight: AtomicBool,
+}
+
+/// A measurement of the snap and WAL directories.
+pub struct Sample {
+    pub snap: Usage,
+    pub wal: Usage,
+    /// The bytes that were appended to the WAL since the start, at most those that the sample has seen.
+    pub wal_written: u64,
 }
 
 impl Budgets {
@@ -64,6 +63,6 @@ impl Budgets {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nothing panics while it holds this lock")
 }

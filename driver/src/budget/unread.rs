@@ -47,7 +47,7 @@ struct State {
 }
 
 impl Unread {
-    pub(super) fn new(config: &Config) -> Unread {
+    pub(crate) fn new(config: &Config) -> Unread {
         let max = config.memory.map(|budget| budget.unread);
         let max = max.map(|max| if config.bugs.has(SeededBug::UnreadWithoutBound) { u64::MAX } else { max });
         Unread {
@@ -77,7 +77,7 @@ impl Unread {
 
     /// Cancels stalled streams until half of the budget is free, and returns their number. `cancels_all`: the old states
     /// and files that they hold are needed too.
-    pub(super) fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
+    pub(crate) fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
         let max = self.max.unwrap_or(u64::MAX);
         if !cancels_all && self.bytes() < max {
             return 0;

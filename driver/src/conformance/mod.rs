@@ -25,7 +25,7 @@ pub use streams::streams;
 pub use tasks::tasks;
 
 #[doc(hidden)]
-pub use crate::old_names::of_conformance::*;
+pub use Participant as Stand;
 
 use crate::Runtime;
 use detcd_core::Span;

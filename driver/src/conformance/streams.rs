@@ -9,7 +9,7 @@
 use super::{POLL_INTERVAL, Participant, TIMEOUT, links::link_all};
 use crate::{
     Inbound, Net as _, Runtime, StreamFailed,
-    pipe::{Broken, pipe},
+    runtime::pipe::{Broken, pipe},
 };
 use bytes::{Bytes, BytesMut};
 use detcd_core::{MemberId, checkpoint::Beginning};

@@ -5,7 +5,7 @@
 //! - Any task can wake any other.
 use crate::{
     Runtime,
-    mailbox::{Mailbox, Refused},
+    sync::mailbox::{Mailbox, Refused},
 };
 use detcd_core::Span;
 use std::sync::{

@@ -95,7 +95,7 @@ impl<R: Runtime> Node<R> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ClientError::PasswordTooLong);
         }
-        let hash = self.0.rt.hash_password(password, self.0.credentials.bcrypt_cost).await;
+        let hash = self.inner.rt.hash_password(password, self.inner.credentials.bcrypt_cost).await;
         Ok(base64::encode(hash.as_bytes()))
     }
 
@@ -111,7 +111,7 @@ impl<R: Runtime> Node<R> {
         let password = hashed_part(&password);
         loop {
             let revision = self.check_password(&name, &password).await?;
-            let simple_token = self.0.credentials.token_prefix(|| self.0.rt.secret());
+            let simple_token = self.inner.credentials.token_prefix(|| self.inner.rt.secret());
             let login =
                 InternalAuthenticateRequest { name: name.clone(), password: String::new(), simple_token };
             let authenticate = Some(Box::new(login));
@@ -122,7 +122,7 @@ impl<R: Runtime> Node<R> {
                 || self.config().bugs.has(SeededBug::LoginRacesPasswordChange)
             {
                 let who = Principal { name, revision };
-                response.token = self.0.credentials.finish(response.token, &who, self.wall_secs())?;
+                response.token = self.inner.credentials.finish(response.token, &who, self.wall_secs())?;
                 return Ok(response);
             }
         }
@@ -138,12 +138,14 @@ impl<R: Runtime> Node<R> {
         let is_right = match auth.user(name) {
             None => false,
             Some(user) if user.has_no_password() => return Err(ClientError::NoPasswordUser),
-            Some(user) => self.0.rt.check_password(password.to_string(), user.password_hash().clone()).await,
+            Some(user) => {
+                self.inner.rt.check_password(password.to_string(), user.password_hash().clone()).await
+            }
         };
         if is_right {
             return Ok(auth.revision());
         }
-        self.0.rt.log(Level::Warn, Line::new("invalid authentication was requested").text("user", name));
+        self.inner.rt.log(Level::Warn, Line::new("invalid authentication was requested").text("user", name));
         Err(ClientError::AuthFailed)
     }
 }

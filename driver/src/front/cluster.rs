@@ -27,7 +27,7 @@ impl<R: Runtime> Node<R> {
         if peer_urls.is_empty() || peer_urls.iter().any(|url| urls::check(url).is_err()) {
             return Err(ClientError::MemberBadURLs);
         }
-        if self.0.archiver.as_ref().is_some_and(|archiver| archiver.archiving.settings.stays_alone) {
+        if self.inner.archiver.as_ref().is_some_and(|archiver| archiver.archiving.settings.stays_alone) {
             // The archive may lack the addition when this member restores itself, and the new member would live on.
             return Err(ClientError::NotBuilt(
                 "a second member with --archive-restore; restart without that flag",
@@ -85,7 +85,7 @@ impl<R: Runtime> Node<R> {
 
     /// Asks the leader, and repeats that until the request times out.
     async fn promote_there(&self, id: MemberId) -> Result<Vec<Peer>, ClientError> {
-        let rt = &self.0.rt;
+        let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
         let if_voter = || {
             let members = &self.latest().view.members;
@@ -95,13 +95,13 @@ impl<R: Runtime> Node<R> {
         // A request whose answer was lost may have promoted it, or may still do so.
         let mut may_be_done = false;
         while rt.now() < deadline {
-            let leadership = self.0.latest_state.leadership();
+            let leadership = self.inner.latest_state.leadership();
             let outcome = match leadership.leader {
                 Some(leader) if leader == self.config().me.id => {
                     self.promote_here(id).await.map(|members| members.to_vec())
                 }
                 Some(leader) => {
-                    let token = self.1.token().map(str::to_string);
+                    let token = self.caller.token().map(str::to_string);
                     let call = rt.net().call(leader, PeerCall::Promote { id, token });
                     match leadership.changed.or_open(call).await.unwrap_or(Err(CallFailed::Unreachable)) {
                         Ok(PeerAnswer::Promoted(members)) => Ok(members),
@@ -143,7 +143,7 @@ impl<R: Runtime> Node<R> {
     async fn change_members(&self, change: MemberChange) -> Result<Arc<Vec<Peer>>, ClientError> {
         self.require_admin().await?;
         let order = Order::ChangeMembers(change);
-        answer!(self.0.pending.ask(|ticket| Input::Admin { ticket, order }).await, Members)
+        answer!(self.inner.pending.ask(|ticket| Input::Admin { ticket, order }).await, Members)
     }
 
     /// The Cluster service reports no revision.

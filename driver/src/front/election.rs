@@ -5,7 +5,7 @@ use super::{
     },
     watch::WatchReplies,
 };
-use crate::{Node, Runtime, latch::Latch};
+use crate::{Node, Runtime, sync::latch::Latch};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_proto::{

@@ -75,10 +75,10 @@ impl<R: Runtime> Node<R> {
             self.require_reader()?;
         }
         check::range(&request)?;
-        let asked = self.0.rt.now();
-        self.0.rt.note_steps(&[(Step::Receive, asked)]);
+        let asked = self.inner.rt.now();
+        self.inner.rt.note_steps(&[(Step::Receive, asked)]);
         let outcome = self.read_range(&request, read_sliced).await;
-        self.0.meters.range_requests.of(outcome.is_ok()).observe(self.0.rt.now() - asked);
+        self.inner.meters.range_requests.of(outcome.is_ok()).observe(self.inner.rt.now() - asked);
         outcome
     }
 
@@ -92,7 +92,7 @@ impl<R: Runtime> Node<R> {
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, request)?;
         update.view.auth.permit_current(&who)?;
-        let (begun, header, keyspace) = (self.0.rt.now(), self.header(&update), &update.view.keyspace);
+        let (begun, header, keyspace) = (self.inner.rt.now(), self.header(&update), &update.view.keyspace);
         let is_get = request.range_end.is_empty() && self.trusts_page_cache(keyspace);
         let answer = match keyspace.readable(request.revision) {
             Ok(()) if is_get => Ok(query::get(keyspace, request)),
@@ -105,13 +105,13 @@ impl<R: Runtime> Node<R> {
             }
             Err(error) => Err(error),
         };
-        self.0.meters.ranges.add(1);
-        let read = self.0.rt.now();
+        self.inner.meters.ranges.add(1);
+        let read = self.inner.rt.now();
         if is_get {
             self.note_inline_read(read - begun);
         }
-        self.0.rt.note_steps(&[(Step::Read, read)]);
-        self.0.meters.range.of(answer.is_ok()).observe(read - begun);
+        self.inner.rt.note_steps(&[(Step::Read, read)]);
+        self.inner.meters.range.of(answer.is_ok()).observe(read - begun);
         let mut answer = answer?;
         answer.set_header(header);
         Ok(answer)
@@ -196,7 +196,7 @@ impl<R: Runtime> Node<R> {
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
         let (who, update) = self.state_for_read(check::is_serializable(&request)).await?;
-        let (begun, header, view) = (self.0.rt.now(), self.header(&update), &update.view);
+        let (begun, header, view) = (self.inner.rt.now(), self.header(&update), &update.view);
         let (compares, keyspace) = (request.compare.len(), view.keyspace.clone());
         let permitted = view.auth.permit_txn(&who, &view.leases, &request);
         let permitted = permitted.and_then(|()| view.auth.permit_current(&who));
@@ -208,13 +208,13 @@ impl<R: Runtime> Node<R> {
             self.evaluate(self.start_of(is_light, false), false, read).await?
         };
         let outcome = outcome.await;
-        let read = self.0.rt.now();
-        self.0.rt.note_steps(&[(Step::Read, read)]);
-        self.0.meters.read_only_txns.of(outcome.is_ok()).observe(read - begun);
+        let read = self.inner.rt.now();
+        self.inner.rt.note_steps(&[(Step::Read, read)]);
+        self.inner.meters.read_only_txns.of(outcome.is_ok()).observe(read - begun);
         let response = outcome?;
         let ranges = (compares + response.responses.len()) as u64;
-        self.0.meters.ranges.add(ranges);
-        self.0.meters.txns.add(u64::from(ranges > 1));
+        self.inner.meters.ranges.add(ranges);
+        self.inner.meters.txns.add(u64::from(ranges > 1));
         Ok(TxnResponse { header, ..response })
     }
 
@@ -229,7 +229,7 @@ impl<R: Runtime> Node<R> {
     /// linearizable and there are other voters.
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let is_current =
-            || !self.0.stopping.is_open() && self.latest().is_linearizable_alone(self.config().me.id);
+            || !self.inner.stopping.is_open() && self.latest().is_linearizable_alone(self.config().me.id);
         let is_careless =
             self.config().bugs.has(SeededBug::LearnerReadsLocally) && self.latest().raft_status.is_learner;
         if !serializable && !is_current() && !is_careless {
@@ -246,7 +246,7 @@ impl<R: Runtime> Node<R> {
         if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
             // The governor raises the alarm for memory and disk. The entry would be rejected, and take both until then.
             let is_full = cost > 0
-                && self.0.budgets.is_full.load(Relaxed)
+                && self.inner.budgets.is_full.load(Relaxed)
                 && view.alarms.contains(&AlarmMember { member_id, alarm });
             return if is_full { Err(ClientError::NoSpace) } else { Ok(()) };
         }

@@ -1,7 +1,7 @@
 //! The Lease service. Grants and revocations go through the log. Only the leader counts the remaining time, so
 //! renewals and TimeToLive are forwarded to it.
 use super::answer;
-use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, leadership::Leadership};
+use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, sync::leadership::Leadership};
 use bytes::Bytes;
 use detcd_core::{ClientError, Input, Reply, Span, quota};
 use detcd_proto::{
@@ -88,7 +88,7 @@ impl<R: Runtime> Node<R> {
         self.require_reader()?;
         let counted = match self.latest().raft_status.leader {
             Some(leader) if leader == self.config().me.id => {
-                self.0.pending.ask(|ticket| Input::Leases { ticket }).await
+                self.inner.pending.ask(|ticket| Input::Leases { ticket }).await
             }
             _ => Err(ClientError::NotPrimary),
         };
@@ -138,7 +138,7 @@ impl<R: Runtime> Node<R> {
         for (at, item) in items.enumerate() {
             visit(item)?;
             if (at + 1) % slice == 0 {
-                self.0.rt.yield_now().await;
+                self.inner.rt.yield_now().await;
             }
         }
         Ok(())
@@ -162,7 +162,7 @@ impl<R: Runtime> Node<R> {
         with_keys: bool,
     ) -> Result<Option<LeaseTimeToLiveResponse>, ClientError> {
         // The core would copy the keys on the consensus thread.
-        let asked = self.0.pending.ask(|ticket| Input::TimeToLive { ticket, lease, keys: false });
+        let asked = self.inner.pending.ask(|ticket| Input::TimeToLive { ticket, lease, keys: false });
         let mut response: LeaseTimeToLiveResponse = answer!(asked.await, TimeToLive)?;
         if response.ttl == -1 && response.granted_ttl == 0 {
             return Ok(None);
@@ -183,17 +183,17 @@ impl<R: Runtime> Node<R> {
 
     /// Pauses before the next attempt to reach the leader, until `leadership` changes at most. False if the member stops.
     pub(super) async fn pause_before_retry(&self, leadership: &Leadership) -> bool {
-        let pause = self.0.rt.sleep_until(self.0.rt.now() + RETRY_PAUSE);
-        self.0.stopping.or_open(leadership.changed.or_open(pause)).await.is_some()
+        let pause = self.inner.rt.sleep_until(self.inner.rt.now() + RETRY_PAUSE);
+        self.inner.stopping.or_open(leadership.changed.or_open(pause)).await.is_some()
     }
 
     /// Asks the leader, which may be this member, and repeats that until the request times out. None if the leader
     /// does not know the lease.
     async fn ask_leader(&self, call: PeerCall) -> Result<Option<PeerAnswer>, ClientError> {
-        let rt = &self.0.rt;
+        let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
         loop {
-            let leadership = self.0.latest_state.leadership();
+            let leadership = self.inner.latest_state.leadership();
             let answer = match leadership.leader {
                 Some(leader) if leader == self.config().me.id => Some(self.peer(call.clone()).await),
                 Some(leader) => leadership.changed.or_open(rt.net().call(leader, call.clone())).await,

@@ -4,7 +4,10 @@
 //! A caller that leaves a queue must not block the others, so a recipe runs on its own task, which outlives the call
 //! and cleans up.
 use super::watch::WatchReplies;
-use crate::{Node, Runtime, latch::Latch, mailbox::Mailbox};
+use crate::{
+    Node, Runtime,
+    sync::{latch::Latch, mailbox::Mailbox},
+};
 use bytes::Bytes;
 use detcd_core::{ClientError, SeededBug};
 use detcd_proto::{
@@ -214,7 +217,7 @@ impl<R: Runtime> LocalClient<R> {
         let cleanup = LocalClient::new(&node);
         let work = recipe(self, gone.clone());
         let (reply, heard) = (answer.clone(), served.clone());
-        node.0.rt.spawn(name, async move {
+        node.inner.rt.spawn(name, async move {
             let (outcome, entry) = work.await;
             reply.push_completion(outcome);
             if let Some(entry) = entry

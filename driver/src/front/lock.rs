@@ -1,6 +1,6 @@
 //! The Lock service. A lock is a key that lives as long as a lease.
 use super::local_client::{LocalClient, RecipeResult};
-use crate::{Node, Runtime, latch::Latch};
+use crate::{Node, Runtime, sync::latch::Latch};
 use detcd_core::ClientError;
 use detcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 

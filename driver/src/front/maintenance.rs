@@ -1,6 +1,6 @@
 //! The Maintenance service: status, alarms, hashes, downgrade and leadership transfer.
 use super::{answer, in_slices};
-use crate::{Node, Runtime, log_writer::DISK_FULL};
+use crate::{Node, Runtime, storage::wal_writer::DISK_FULL};
 use detcd_core::{
     ClientError, MemberId, StateUpdate, View, checkpoint, query, quota,
     state::Alarms,
@@ -34,7 +34,7 @@ impl<R: Runtime> Node<R> {
             errors: no_leader
                 .into_iter()
                 .chain(self.is_disk_full().then(|| DISK_FULL.to_string()))
-                .chain(self.0.incarnations.errors(&view.members))
+                .chain(self.inner.incarnations.errors(&view.members))
                 .chain(view.alarms.iter().map(alarm_text))
                 .collect(),
             db_size_in_use: size,
@@ -158,13 +158,13 @@ impl<R: Runtime> Node<R> {
         update: &StateUpdate,
         revision: i64,
     ) -> Result<HashKvResponse, ClientError> {
-        let begun = self.0.rt.now();
+        let begun = self.inner.rt.now();
         let view = update.view.clone();
         // For a past revision, the start counts its keys.
         let mut hashing = self.offload(async move { query::Hashing::new(&view, revision) }).await??;
         let changes = self.config().limits.hash_step;
         let mut response = in_slices(self, move || hashing.step(changes)).await?;
-        self.0.meters.hash_kv.observe(self.0.rt.now() - begun);
+        self.inner.meters.hash_kv.observe(self.inner.rt.now() - begun);
         response.header = self.header(update);
         Ok(response)
     }
@@ -174,11 +174,11 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.require_admin().await?;
         let update = self.latest();
-        let begun = self.0.rt.now();
+        let begun = self.inner.rt.now();
         let mut hashing = checkpoint::Hashing::new(update.view.clone(), &update.log_position);
         let changes = self.config().limits.hash_step;
         let hash = in_slices(self, move || hashing.step(changes)).await?;
-        self.0.meters.hash.observe(self.0.rt.now() - begun);
+        self.inner.meters.hash.observe(self.inner.rt.now() - begun);
         let header = self.header(&update);
         Ok(HashResponse { header, hash })
     }

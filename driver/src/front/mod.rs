@@ -4,6 +4,7 @@ pub mod auth;
 pub mod cluster;
 pub mod election;
 pub mod health;
+pub mod keep_alive;
 pub mod kv;
 pub mod lease;
 mod local_client;
@@ -12,9 +13,9 @@ pub mod maintenance;
 pub mod peer;
 mod reads;
 pub mod renewal_dispatch;
-pub mod renewals;
 pub mod snapshot;
 pub mod watch;
+pub mod watch_parts;
 
 use crate::{Node, Runtime};
 use detcd_core::{ClientError, Span};
@@ -39,7 +40,7 @@ async fn in_slices<R: Runtime, T: Send + 'static>(
     node: &Node<R>,
     mut step: impl FnMut() -> Option<T> + Send + 'static,
 ) -> Result<T, ClientError> {
-    let (rt, steps) = (node.0.rt.clone(), node.config().limits.steps);
+    let (rt, steps) = (node.inner.rt.clone(), node.config().limits.steps);
     let slices = async move {
         loop {
             let begun = rt.now();

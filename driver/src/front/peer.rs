@@ -20,14 +20,14 @@ impl<R: Runtime> Node<R> {
                 }
             }
             PeerCall::Version => Ok(PeerAnswer::Version(self.versions())),
-            PeerCall::HashKv { .. } if self.0.incarnations.is_left_behind() => Err(CallFailed::Refused),
+            PeerCall::HashKv { .. } if self.inner.incarnations.is_left_behind() => Err(CallFailed::Refused),
             PeerCall::HashKv { revision } => self.hash_for_peer(revision).await.map(PeerAnswer::HashKv),
             PeerCall::Members => Ok(PeerAnswer::Members(self.latest().view.members.to_vec())),
             PeerCall::DowngradeEnabled => {
                 Ok(PeerAnswer::DowngradeEnabled(self.latest().view.downgrade.is_some()))
             }
             PeerCall::Draft { term, index } => {
-                let sums = self.0.inbound_streams.partial_sums(&self.0.rt, (term, index)).await;
+                let sums = self.inner.inbound_streams.partial_sums(&self.inner.rt, (term, index)).await;
                 sums.map(PeerAnswer::Draft).ok_or(CallFailed::NotFound)
             }
             PeerCall::KeepAlive(request) => {

@@ -2,7 +2,7 @@
 //!
 //! The trees predict its cost. A read that fits the inline budget begins on the serving thread, and moves to the worker
 //! pool if it runs out of bytes or meets a value that may need the disk. Any other read runs on the pool from its start.
-use crate::{Node, Runtime, pool::Job};
+use crate::{Node, Runtime, node::pool::Job};
 use detcd_core::{
     ClientError, Outcome, SeededBug, Span,
     deferred::Deferred,
@@ -43,7 +43,7 @@ impl<R: Runtime> Drop for Report<'_, R> {
 impl<R: Runtime> Node<R> {
     /// Whether cold values are presumed to be in the page cache. Checking each would cost a system call.
     pub fn trusts_page_cache(&self, keyspace: &Keyspace) -> bool {
-        self.0.pool.wary_reads.load(Relaxed) == 0
+        self.inner.pool.wary_reads.load(Relaxed) == 0
             && self
                 .config()
                 .memory
@@ -52,13 +52,13 @@ impl<R: Runtime> Node<R> {
 
     /// Learns from the duration of a read on a serving thread. Asking the kernel tells a page fault from a preemption.
     pub(super) fn note_inline_read(&self, took: Span) {
-        if took > SLOW && self.0.rt.had_page_fault() {
+        if took > SLOW && self.inner.rt.had_page_fault() {
             self.distrust_page_cache();
         }
     }
 
     fn distrust_page_cache(&self) {
-        self.0.pool.wary_reads.store(self.config().limits.reads_after_cache_miss, Relaxed);
+        self.inner.pool.wary_reads.store(self.config().limits.reads_after_cache_miss, Relaxed);
     }
 
     /// `is_light`: the trees predict no more than `read_inline_records` visits.
@@ -88,9 +88,9 @@ impl<R: Runtime> Node<R> {
         is_admitted: bool,
         read: impl FnOnce(Pace) -> F,
     ) -> Result<F::Output, ClientError> {
-        let (rt, limits) = (&self.0.rt, &self.config().limits);
+        let (rt, limits) = (&self.inner.rt, &self.config().limits);
         let is_trusted = self.trusts_page_cache(&self.latest().view.keyspace);
-        self.0.pool.wary_reads.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).ok();
+        self.inner.pool.wary_reads.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).ok();
         let (cache, report) =
             (PageCache { is_resident: R::is_resident, is_trusted }, Report(rt, Arc::default()));
         let mut read = Sliced::new(read(match start {

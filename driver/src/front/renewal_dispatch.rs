@@ -2,8 +2,8 @@
 //!
 //! The core confirms all renewals that wait with one ReadIndex round. A renewal is idempotent, so a failed renewal is
 //! repeated, and a change of the leader abandons every call in flight. The stream of a renewal decides when to give up.
-use super::{lease::RETRY_PAUSE, renewals::Renewal};
-use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime};
+use super::lease::RETRY_PAUSE;
+use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, node::renewals::Renewal};
 use detcd_core::{Input, MemberId, Moment, Reply, SeededBug, Span};
 use detcd_proto::etcdserverpb::LeaseKeepAliveRequest;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
@@ -17,7 +17,7 @@ use std::{
 pub(crate) async fn run<R: Runtime>(node: Node<R>) {
     let dispatch = async {
         loop {
-            let leadership = node.0.latest_state.leadership();
+            let leadership = node.inner.latest_state.leadership();
             let Some(leader) = leadership.leader else {
                 leadership.changed.wait().await;
                 continue;
@@ -29,10 +29,10 @@ pub(crate) async fn run<R: Runtime>(node: Node<R>) {
                     dispatcher.finish(done);
                 }
             }
-            node.0.renewals.retry_all();
+            node.inner.renewals.retry_all();
         }
     };
-    node.0.stopping.or_open(dispatch).await;
+    node.inner.stopping.or_open(dispatch).await;
 }
 
 /// Limits the calls in flight. A call stops counting at `age_max`, so that stuck calls do not block new calls.
@@ -122,7 +122,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
 
     /// Never returns.
     async fn run(&mut self) {
-        let rt = &self.node.0.rt;
+        let rt = &self.node.inner.rt;
         let (mut timer, mut timer_at) = (pin!(None), None);
         poll_fn(|cx| {
             // Starting comes first, since `calls` runs a new call only when it is polled.
@@ -148,7 +148,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     /// Starts a bounded number of renewals. True if more may be ready.
     fn start_calls(&mut self, cx: &Context<'_>) -> bool {
         let node = self.node;
-        let (renewals, now) = (&node.0.renewals, node.0.rt.now());
+        let (renewals, now) = (&node.inner.renewals, node.inner.rt.now());
         let slice = node.config().limits.lease_renewals_forwarded;
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             renewals.retry(std::mem::take(&mut self.failed));
@@ -209,7 +209,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     fn finish(&mut self, (number, outcome): (u64, Outcome)) {
         self.singles.counted.remove(&number);
         self.batches.counted.remove(&number);
-        let renewals = &self.node.0.renewals;
+        let renewals = &self.node.inner.renewals;
         match outcome {
             Outcome::One(renewal, Some(ttl)) => renewals.answer(renewal, ttl),
             Outcome::One(renewal, None) => self.failed.push(renewal),
@@ -228,24 +228,24 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
             Outcome::Batch(batch, _) => self.failed.extend(batch),
         }
         if !self.failed.is_empty() && self.retry_at.is_none() {
-            self.retry_at = Some(self.node.0.rt.now() + RETRY_PAUSE);
+            self.retry_at = Some(self.node.inner.rt.now() + RETRY_PAUSE);
         }
     }
 }
 
 async fn ask_core<R: Runtime>(node: &Node<R>, renewal: Renewal) -> Outcome {
-    let ttl = match node.0.pending.ask(|ticket| Input::KeepAlive { ticket, lease: renewal.lease }).await {
+    let ttl = match node.inner.pending.ask(|ticket| Input::KeepAlive { ticket, lease: renewal.lease }).await {
         Ok(Reply::KeepAlive(response)) => Some(response.ttl),
         Ok(other) => unreachable!("a renewal was answered with {other:?}"),
         Err(_) => None,
     };
-    node.0.meters.leases_renewed.add(u64::from(ttl > Some(0)));
+    node.inner.meters.leases_renewed.add(u64::from(ttl > Some(0)));
     Outcome::One(renewal, ttl)
 }
 
 async fn forward<R: Runtime>(node: &Node<R>, leader: MemberId, renewal: Renewal) -> Outcome {
     let call = PeerCall::KeepAlive(LeaseKeepAliveRequest { id: renewal.lease });
-    let ttl = match node.0.rt.net().call(leader, call).await {
+    let ttl = match node.inner.rt.net().call(leader, call).await {
         Ok(PeerAnswer::KeepAlive(response)) => Some(response.ttl),
         Err(CallFailed::NotFound) => Some(0),
         Ok(_) | Err(_) => None,
@@ -259,6 +259,6 @@ async fn forward_all<R: Runtime>(node: &Node<R>, leader: MemberId, batch: Vec<Re
         return forward(node, leader, renewal).await;
     }
     let call = PeerCall::Renew(batch.iter().map(|renewal| renewal.lease).collect());
-    let answer = node.0.rt.net().call(leader, call).await;
+    let answer = node.inner.rt.net().call(leader, call).await;
     Outcome::Batch(batch, answer)
 }

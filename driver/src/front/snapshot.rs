@@ -35,7 +35,7 @@ impl<R: Runtime> Node<R> {
         } else {
             self.require_admin().await?;
         }
-        let begun = self.0.rt.now();
+        let begun = self.inner.rt.now();
         let update = self.latest();
         let version = update.view.storage_version().unwrap_or_default().to_string();
         let mut planning = Some(Planning::new(update.view.clone(), &update.log_position));
@@ -43,7 +43,7 @@ impl<R: Runtime> Node<R> {
         let step = move || planning.take_if(|planning| !planning.step(rows)).map(Planning::finish);
         let image = in_slices(self, step).await?;
         let total = image.len();
-        self.0.rt.log(
+        self.inner.rt.log(
             Level::Info,
             Line::new("sending database snapshot to client")
                 .with("total-bytes", total)
@@ -81,13 +81,13 @@ impl<R: Runtime> SnapshotPieces<R> {
             self.remaining -= blob.len() as u64;
             return piece(blob, self.remaining, &self.version);
         }
-        let rt = &self.node.0.rt;
+        let rt = &self.node.inner.rt;
         rt.log(
             Level::Info,
             Line::new("sending database sha256 checksum to client").with("total-bytes", self.total),
         );
         let took = rt.now() - self.begun;
-        self.node.0.meters.snapshot.observe(took);
+        self.node.inner.meters.snapshot.observe(took);
         rt.log(
             Level::Info,
             Line::new("successfully sent database snapshot to client")

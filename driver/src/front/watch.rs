@@ -2,10 +2,12 @@
 use crate::{
     Node, Runtime,
     budget::{Account, Charge},
-    latest_state::LatestState,
-    outbox::{Next, Reply},
-    watch_hubs::HubStream,
-    watch_parts::{Part, Parts, Responses},
+    front::watch_parts::{Part, Parts, Responses},
+    sync::latest_state::LatestState,
+    watch::{
+        hubs::HubStream,
+        outbox::{Next, Reply},
+    },
 };
 use bytes::{Buf as _, Bytes};
 use detcd_core::{
@@ -94,13 +96,13 @@ impl<R: Runtime> Node<R> {
         if require_leader {
             self.require_leader()?;
         }
-        let stream = self.0.watch_hubs.open(require_leader)?;
+        let stream = self.inner.watch_hubs.open(require_leader)?;
         let node = self.clone();
         let replies = WatchReplies {
             stream: stream.clone(),
-            latest_state: self.0.latest_state.clone(),
-            config: self.0.config.clone(),
-            header: Header::new(&self.0.config),
+            latest_state: self.inner.latest_state.clone(),
+            config: self.inner.config.clone(),
+            header: Header::new(&self.inner.config),
             deferred: None,
             current: None,
             charge: None,

@@ -15,7 +15,7 @@ pub use frame::{MESSAGE_BYTES_MAX, Stream};
 pub use settings::Settings;
 pub use wire::{ConnectionId, Failure, Note, Refusal, Wire};
 
-use crate::{Arrival, meters::LinkMeters};
+use crate::{Arrival, observe::meters::LinkMeters};
 use bytes::Bytes;
 use detcd_core::{Member, MemberId, Moment, SeededBug};
 use detcd_proto::{Message as _, raftpb::Message};

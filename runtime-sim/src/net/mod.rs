@@ -18,7 +18,8 @@ use crate::{
 };
 use detcd_core::{Member, MemberId, checkpoint::Beginning};
 use detcd_driver::{
-    Arrival, CallFailed, Inbound, Net, PeerAnswer, PeerCall, StreamFailed, pipe::PipeOut, transport::Stream,
+    Arrival, CallFailed, Inbound, Net, PeerAnswer, PeerCall, StreamFailed, runtime::pipe::PipeOut,
+    transport::Stream,
 };
 use detcd_proto::raftpb;
 use endpoint::State;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_driver::{
     Inbound, StreamFailed,
-    pipe::{PipeIn, PipeOut, ack, pipe},
+    runtime::pipe::{PipeIn, PipeOut, ack, pipe},
 };
 use detcd_proto::{Message as _, raftpb};
 use std::future::pending;

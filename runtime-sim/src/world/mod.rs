@@ -28,7 +28,8 @@ use crate::{
 };
 use detcd_core::MemberId;
 use detcd_driver::{
-    Archiving, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, pipe::PipeIn, recorder::Recording, transport,
+    Archiving, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, recorder::Recording, runtime::pipe::PipeIn,
+    transport,
 };
 use observers::Observers;
 use std::{

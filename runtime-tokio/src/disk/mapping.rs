@@ -4,7 +4,7 @@
 //! the page never continues, so it neither answers nor writes anything wrong; another thread logs the file's name and
 //! ends the process.
 #![expect(unsafe_code, reason = "mapped memory and signal handlers have no safe interface")]
-use crate::log::fatal;
+use crate::process::log::fatal;
 use bytes::Bytes;
 use detcd_driver::Fault;
 use std::{

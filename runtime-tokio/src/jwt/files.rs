@@ -1,6 +1,6 @@
 //! Key files that can change while the member runs.
 use super::{Method, keys::Keys};
-use crate::reload::FromFiles;
+use crate::process::reload::FromFiles;
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
 /// The options of signed tokens. The paths name PEM files; see [`Jwt::new`](super::Jwt::new).

@@ -9,7 +9,7 @@ mod pem;
 #[cfg(test)]
 mod tests;
 
-use crate::reload::Reload;
+use crate::process::reload::Reload;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use detcd_core::{ClientError, auth::Principal};
 use detcd_driver::Signer;

@@ -1,6 +1,6 @@
 //! `--audit-log`: one JSON line for each call. A thread writes them, so that a slow or full disk never delays a call.
 use super::budget::ByteBudget;
-use crate::{clock, grpc::api};
+use crate::{process::clock, protocol::descriptors};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MethodDescriptor, Value};
@@ -66,7 +66,7 @@ impl Line<'_> {
             let name = name.strip_suffix(BASE64).unwrap_or(name);
             name == "key" || name == "range_end"
         });
-        Line { method: api::path(method), keys, request, ..Line::default() }
+        Line { method: descriptors::path(method), keys, request, ..Line::default() }
     }
 }
 
@@ -245,7 +245,7 @@ mod tests {
     use std::sync::Mutex;
 
     fn line(service: &str, method: &str, request: &impl detcd_proto::Message) -> Json {
-        let method = api::method(&format!("etcdserverpb.{service}"), method).unwrap();
+        let method = descriptors::method(&format!("etcdserverpb.{service}"), method).unwrap();
         serde_json::to_value(Line::of(&method, &request.encode_to_vec())).unwrap()
     }
 

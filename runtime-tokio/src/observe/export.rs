@@ -8,7 +8,7 @@ use super::{
     route::Route,
     variables::Variables,
 };
-use crate::codec::Codec;
+use crate::protocol::codec::Codec;
 use http::uri::PathAndQuery;
 use std::{
     sync::{

@@ -14,12 +14,9 @@ mod variables;
 pub use export::Collector;
 
 use crate::{
-    Tokio, clock,
-    grpc::{
-        OVERHEAD_BYTES,
-        frames::{HEAD, first_field, keep_first},
-    },
-    steps::Steps,
+    Tokio,
+    process::{clock, steps::Steps},
+    protocol::frames::{HEAD, OVERHEAD_BYTES, first_field, keep_first},
 };
 use audit::AuditLog;
 use bytes::Bytes;

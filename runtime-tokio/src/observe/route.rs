@@ -1,10 +1,12 @@
 //! The way to the collector: directly or through a proxy of the environment, with or without TLS.
 use crate::{
     Running,
-    client_tls::ClientTls,
-    forward_proxy::Proxies,
-    socket::{self, Options, Stream},
-    tls::{ClientFiles, go_text},
+    transport::{
+        client_tls::ClientTls,
+        forward_proxy::Proxies,
+        socket::{self, Options, Stream},
+        tls::{ClientFiles, go_text},
+    },
 };
 use http::Uri;
 use hyper_util::rt::TokioIo;

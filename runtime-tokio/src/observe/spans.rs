@@ -7,7 +7,7 @@ use super::{
     otlp::{KeyValue, Span, SpanKind, Status, StatusCode, attribute},
     trace_context::{self, Parent},
 };
-use crate::steps::Steps;
+use crate::process::steps::Steps;
 use bytes::Bytes;
 use http::HeaderMap;
 use prost::Message as _;

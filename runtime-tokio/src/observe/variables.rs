@@ -1,7 +1,7 @@
 //! The variables of OpenTelemetry that etcd's exporter follows. The flags decide about the collector's address, the service's name
 //! and the sampling; a certificate turns TLS on.
 use super::otlp::{KeyValue, Span, Value};
-use crate::{percent, tls::ClientFiles};
+use crate::transport::{percent, tls::ClientFiles};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::{io, slice};
 
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::clock;
-use detcd_runtime_tokio::tls::go_text;
+use detcd_runtime_tokio::process::clock;
+use detcd_runtime_tokio::transport::tls::go_text;
 use tokio::time::{Instant, timeout};
 
 use super::facts::{Alarm, Command, Facts, Hash, Hashes, Member, Prefixes, Read, Status, milliseconds};

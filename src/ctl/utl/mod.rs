@@ -19,7 +19,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_core::{Line, line};
 use detcd_driver::Level;
 use detcd_driver::startup::{Files, wal_dir};
-use detcd_runtime_tokio::clock;
+use detcd_runtime_tokio::process::clock;
 use serde_json::Value;
 
 use super::context::Words;

@@ -11,7 +11,7 @@ use detcd_proto::{
     },
     mvccpb::Event,
 };
-use detcd_runtime_tokio::http::ProxyMetrics;
+use detcd_runtime_tokio::api::metrics::ProxyMetrics;
 use std::{collections::VecDeque, sync::Arc};
 use tokio::{sync::mpsc::UnboundedSender, task::AbortHandle};
 use tonic::Status;
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
     use crate::proxy::watch::outbox::Delivery;
     use detcd_proto::{etcdserverpb::WatchCreateRequest, mvccpb::KeyValue};
-    use detcd_runtime_tokio::grpc::front::Front;
+    use detcd_runtime_tokio::api::grpc::front::Front;
     use tokio::sync::mpsc::{Receiver, channel, unbounded_channel};
 
     struct Clients {

@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use detcd_runtime_tokio::http::ProxyMetrics;
+use detcd_runtime_tokio::api::metrics::ProxyMetrics;
 use std::{
     collections::BTreeMap,
     pin::pin,

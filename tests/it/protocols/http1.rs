@@ -1,7 +1,7 @@
 //! HTTP/1 on the client, metrics, peer and proxy ports.
 use super::{Port, Servers};
 use crate::support::{Folder, in_time, started};
-use detcd_runtime_tokio::socket::Stream;
+use detcd_runtime_tokio::transport::socket::Stream;
 use flate2::read::GzDecoder;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};

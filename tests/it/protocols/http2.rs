@@ -2,7 +2,7 @@
 use super::{Port, Servers};
 use crate::support::{Folder, alone, error_of, etcdctl, in_time, proxy};
 use bytes::Bytes;
-use detcd_runtime_tokio::socket::Stream;
+use detcd_runtime_tokio::transport::socket::Stream;
 use http_body_util::Empty;
 use hyper::{Response, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -8,7 +8,7 @@ use crate::{
     support::{Folder, Member, alone, free_port, proxy},
     tls::issue,
 };
-use detcd_runtime_tokio::{
+use detcd_runtime_tokio::transport::{
     socket::Stream,
     tls::{Client, ClientFiles},
 };

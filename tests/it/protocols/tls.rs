@@ -1,7 +1,7 @@
 //! TLS handshakes, and the log lines of the failed ones.
 use super::{Servers, tls_client};
 use crate::support::{in_time, json};
-use detcd_runtime_tokio::{socket::Stream, tls::go_text};
+use detcd_runtime_tokio::transport::{socket::Stream, tls::go_text};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},

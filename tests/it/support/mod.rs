@@ -3,7 +3,7 @@
 pub mod load;
 
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_tokio::grpc::clients::{KvClient, MaintenanceClient};
+use detcd_runtime_tokio::api::grpc::clients::{KvClient, MaintenanceClient};
 use std::{
     io::{Read, Write},
     net::TcpStream,

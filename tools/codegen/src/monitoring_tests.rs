@@ -5,7 +5,7 @@ use std::path::Path;
 
 const EXAMPLES: [&str; 2] = ["docs/examples/etcd-dashboard.json", "docs/examples/etcd-alerts.yml"];
 
-const SOURCES: [&str; 2] = ["runtime-tokio/src/http/metrics", "runtime-tokio/src/grpc"];
+const SOURCES: [&str; 2] = ["runtime-tokio/src/api/metrics", "runtime-tokio/src/api/grpc"];
 
 /// The metrics in this file are always zero.
 const ABSENT: &str = "absent.rs";

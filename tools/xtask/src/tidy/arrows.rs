@@ -13,6 +13,8 @@ enum Order {
 /// The source folders of crates, and the order of their rooms.
 const CRATES: &[(&str, Order)] = &[
     ("core/src/", Order::Forbidden(CORE)),
+    ("driver/src/", Order::Layers(DRIVER)),
+    ("runtime-tokio/src/", Order::Layers(RUNTIME_TOKIO)),
     ("src/", Order::Layers(PROGRAMS)),
     ("simtests/src/", Order::Layers(SIMULATOR)),
 ];
@@ -26,6 +28,29 @@ const CORE: &[(&str, &[&str])] = &[
     ("command", &["replica", "raft", "watch"]),
     ("query", &["replica", "raft", "command", "watch"]),
     ("watch", &["replica", "raft", "command"]),
+];
+
+const DRIVER: &[&[&str]] = &[
+    &["recorder"],
+    &["runtime"],
+    &["observe", "sync"],
+    &["budget", "transport"],
+    &["storage", "watch"],
+    &["peer", "startup"],
+    &["node"],
+    &["front"],
+    &["conformance", "member"],
+    &["old_names"],
+];
+
+const RUNTIME_TOKIO: &[&[&str]] = &[
+    &["process", "testing"],
+    &["disk", "jwt", "transport"],
+    &["protocol"],
+    &["peer"],
+    &["runtime"],
+    &["observe"],
+    &["api"],
 ];
 
 /// `ctl` and `server` share the top layer, so that neither uses the other.
@@ -63,12 +88,25 @@ pub fn arrows(tree: &Tree, report: Report) {
                 continue;
             }
             for (line, used) in used_rooms(source, module.len()) {
+                let used =
+                    if order.knows(used) { used } else { exporter(tree, folder, used).unwrap_or(used) };
                 if used != *room && !order.permits(room, used) {
                     report(&source.path, line, format!("{room} must not use {used}"));
                 }
             }
         }
     }
+}
+
+/// The room from which the crate's root re-exports `name`, or that defines the macro `name`.
+fn exporter<'a>(tree: &'a Tree, src: &str, name: &str) -> Option<&'a str> {
+    let root = tree.file(&format!("{src}lib.rs"))?;
+    let mut exports = root.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
+    let path = exports.find(|export| find_word(export, name).is_some()).or_else(|| {
+        let definition = format!("macro_rules! {name} ");
+        tree.rust.iter().find(|source| source.code.contains(&definition))?.path.strip_prefix(src)
+    })?;
+    Some(first_segment(path))
 }
 
 impl Order {

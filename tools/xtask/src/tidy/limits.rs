@@ -29,9 +29,9 @@ const FIXED: &[(&str, &str, &str)] = &[
     ("driver/src/front/auth.rs", "PASSWORD_BYTES_MAX", "bcrypt's"),
     ("driver/src/front/reads.rs", "HELD_SLICES", "a multiple of a limit"),
     ("driver/src/front/snapshot.rs", "BLOB_MAX", "etcd's"),
-    ("driver/src/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
-    ("driver/src/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),
-    ("driver/src/outbox.rs", "KEPT_MAX", "spare memory"),
+    ("driver/src/sync/mailbox.rs", "UNBROKEN_MAX", "small batches reach it"),
+    ("driver/src/observe/meters.rs", "SNAPSHOT_PEERS_MAX", "bounds the series of a metric"),
+    ("driver/src/watch/outbox.rs", "KEPT_MAX", "spare memory"),
     ("driver/src/transport/frame.rs", "MESSAGE_BYTES_MAX", "etcd's"),
 ];
 

@@ -173,7 +173,7 @@ fn effect(tree: &Tree, report: Report) {
 fn sockets(tree: &Tree, report: Report) {
     let forbidden: Vec<_> =
         SOCKET_WORDS.iter().map(|word| (*word, "use `socket` or `dns` of runtime-tokio")).collect();
-    let owners = ["runtime-tokio/src/socket/", "runtime-tokio/src/dns/"];
+    let owners = ["runtime-tokio/src/transport/socket/", "runtime-tokio/src/transport/dns/"];
     for source in files(tree, "src/").chain(files(tree, "runtime-tokio/src/")) {
         if !owners.iter().any(|owner| source.path.starts_with(owner)) {
             words(source, &source.shipped, &forbidden, report);

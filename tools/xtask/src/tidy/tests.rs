@@ -47,9 +47,9 @@ fn sockets_are_opened_in_one_module() {
     let text =
         "//! m\nfn f() { TcpStream::connect(a); }\nfn g() { a.to_socket_addrs(); }\nfn h(s: TcpStream) {}\n";
     check("sockets", "src/proxy/gateway.rs", text, &[2, 3]);
-    check("sockets", "runtime-tokio/src/net/client.rs", text, &[2, 3]);
-    check("sockets", "runtime-tokio/src/socket/dial.rs", text, &[]);
-    check("sockets", "runtime-tokio/src/net/tests.rs", text, &[]);
+    check("sockets", "runtime-tokio/src/peer/client.rs", text, &[2, 3]);
+    check("sockets", "runtime-tokio/src/transport/socket/dial.rs", text, &[]);
+    check("sockets", "runtime-tokio/src/peer/tests.rs", text, &[]);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn tests_in_core_may_use_std() {
 
 #[test]
 fn the_driver_uses_no_runtime_and_no_system_calls() {
-    let path = "driver/src/node.rs";
+    let path = "driver/src/node/mod.rs";
     check("driver-words", path, "use tokio::spawn;", &[1]);
     check("driver-words", path, "tonic::Status::ok()", &[1]);
     check("driver-words", path, "futures::select! {}", &[1]);
@@ -112,9 +112,9 @@ fn the_simulator_does_not_use_tokio() {
 
 #[test]
 fn runtime_tokio_does_not_use_effects() {
-    check("effect", "runtime-tokio/src/disk.rs", "match effect { Effect::Persist => {} }", &[1]);
-    check("effect", "runtime-tokio/src/disk.rs", "// carries out Effects\n", &[1]);
-    check("effect", "runtime-tokio/src/disk.rs", "// SideEffect, effect\n", &[]);
+    check("effect", "runtime-tokio/src/disk/mod.rs", "match effect { Effect::Persist => {} }", &[1]);
+    check("effect", "runtime-tokio/src/disk/mod.rs", "// carries out Effects\n", &[1]);
+    check("effect", "runtime-tokio/src/disk/mod.rs", "// SideEffect, effect\n", &[]);
     check("effect", "driver/src/perform.rs", "match effect { Effect::Persist => {} }", &[]);
 }
 
@@ -135,6 +135,16 @@ fn a_room_uses_only_lower_layers() {
     check("arrows", "src/logging.rs", "use crate::config::Values;", &[1]);
     check("arrows", "src/logging.rs", "#[cfg(test)]\nuse crate::config::Values;", &[]);
     check("arrows", "src/lib.rs", "pub use crate::ctl::etcdctl;", &[]);
+}
+
+#[test]
+fn a_reexport_belongs_to_its_room() {
+    let rust = vec![
+        Source::new("driver/src/lib.rs", "\npub use node::{Loads, Node};\npub use runtime::Disk;"),
+        Source::new("driver/src/storage/image.rs", "use crate::{Disk, Node};"),
+    ];
+    let faults = found(&Tree { rust, other: vec![], names: vec![] }, "arrows");
+    assert_eq!(Vec::from_iter(faults.iter().map(|fault| &fault.text)), ["storage must not use node"]);
 }
 
 #[test]
@@ -167,7 +177,7 @@ fn unfinished_work_is_found() {
 
 #[test]
 fn a_dropped_result_needs_a_reason() {
-    let path = "driver/src/node.rs";
+    let path = "driver/src/node/mod.rs";
     check("dropped", path, "//! m\nlet _ = send();\n", &[2]);
     check("dropped", path, "//! m\n\nlet _ = send(\"// no\");\n", &[3]);
     check("dropped", path, "//! m\n/// Doc.\nlet _ = send();\n", &[3]);
@@ -247,13 +257,13 @@ fn a_constant_that_bounds_something_is_found() {
     for bound in
         ["pub const INBOX_MAX: usize = 9;", "const BATCH: u64 = 9;", "    const HASH_STEP: usize = 2;"]
     {
-        check("limits", "driver/src/turn.rs", &format!("//! m\n{bound}\n"), &[2]);
+        check("limits", "driver/src/member/turn.rs", &format!("//! m\n{bound}\n"), &[2]);
         check("limits", "src/run.rs", &format!("//! m\n{bound}\n"), &[]);
     }
     for other in
         ["const PAUSE_MAX: Span = Span::secs(1);", "const MAXIMAL: usize = 1;", "let batch: usize = 1;"]
     {
-        check("limits", "driver/src/turn.rs", &format!("//! m\n{other}\n"), &[]);
+        check("limits", "driver/src/member/turn.rs", &format!("//! m\n{other}\n"), &[]);
     }
     check("limits", "core/src/json.rs", "//! m\nconst DEPTH_MAX: u32 = 32;\n", &[]);
     check("limits", "core/src/json.rs", "//! m\n", &[0]);

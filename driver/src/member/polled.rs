@@ -1,0 +1,62 @@
+//! A member that runs no loops of its own: its host calls it when an input has arrived or a deadline has passed. For
+//! hosts that have one event queue for everything, such as a simulator. Turns, watch hubs and effects are those of a
+//! normal member.
+use crate::{Arrival, Runtime, member::turn::Turns, peer::incarnations::Incarnations, watch::hubs::HubTurns};
+use detcd_core::Moment;
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+pub struct PolledNode<R: Runtime> {
+    rt: R,
+    incarnations: Arc<Incarnations<R>>,
+    /// The member's loop; `None` after the member has stopped.
+    turns: Option<Turns<R>>,
+    hubs: Vec<HubTurns<R>>,
+}
+
+impl<R: Runtime> PolledNode<R> {
+    pub(crate) fn new(
+        rt: R,
+        incarnations: Arc<Incarnations<R>>,
+        turns: Turns<R>,
+        hubs: Vec<HubTurns<R>>,
+    ) -> PolledNode<R> {
+        PolledNode { rt, incarnations, turns: Some(turns), hubs }
+    }
+
+    pub fn arrive(&self, arrival: Arrival) {
+        self.incarnations.receive(arrival);
+    }
+
+    /// Runs all due turns of the core and the watch hubs. Returns the next deadline, or None when the member has
+    /// stopped. The waker is called when an input arrives before the deadline.
+    pub fn take_turns(&mut self, cx: &mut Context<'_>) -> Option<Moment> {
+        // The host's queue has one time for everything that is due.
+        let now = self.rt.now();
+        let mut wake = Moment(u64::MAX);
+        while let Some(turns) = &mut self.turns {
+            match turns.poll(now, cx) {
+                Poll::Pending => {}
+                Poll::Ready(Some(at)) => {
+                    wake = wake.min(at);
+                    break;
+                }
+                Poll::Ready(None) => self.turns.take().into_iter().for_each(Turns::stop),
+            }
+        }
+        let mut at = 0;
+        while let Some(hub) = self.hubs.get_mut(at) {
+            match hub.poll(now, cx) {
+                Poll::Pending => {}
+                Poll::Ready(Some(due)) => {
+                    wake = wake.min(due);
+                    at += 1;
+                }
+                Poll::Ready(None) => self.hubs.remove(at).stop(),
+            }
+        }
+        (self.turns.is_some() || !self.hubs.is_empty()).then_some(wake)
+    }
+}

@@ -1,0 +1,303 @@
+//! Assembles a member from the core and a runtime, and spawns its tasks.
+use crate::{
+    Fault, Runtime,
+    budget::Budgets,
+    front::renewal_dispatch,
+    member::{
+        corruption,
+        effect_executor::EffectExecutor,
+        governor::Governor,
+        monitor,
+        polled::PolledNode,
+        turn::{self, Turns},
+        versions,
+    },
+    node::{
+        Inner, Node,
+        archiver::{self, Archiver, Feeder},
+        credentials::{Authentication, Caller, Credentials},
+        pool::Pool,
+        renewals::Renewals,
+    },
+    observe::{meters::Meters, size_probe::SizeProbe},
+    peer::{
+        arrivals,
+        incarnations::{self, Incarnations, Known},
+        snapshot_transfer as transfer,
+    },
+    recorder::Recorder,
+    storage::{
+        checkpoint_writer::{self, CheckpointWriter},
+        recovery,
+        spill_writer::SpillWriter,
+        wal_writer::{self, LogWriter},
+    },
+    sync::{
+        latch::Latch,
+        latest_state::LatestState,
+        mailbox::Mailbox,
+        pending_requests::{PendingRequests, Turn},
+        retired::Retired,
+    },
+    watch::hubs::{self, HubTurns, WatchHubs},
+};
+use detcd_core::{Config, Effect, Effects, Replica, Rng, SeededBug, watch::HubConfig};
+use std::sync::Arc;
+
+/// Starts a member from its data directory, or as part of a new cluster if that is empty.
+///
+/// Returns when the log has been read. Fails if the log is damaged, belongs to another member, or the disk does not
+/// work.
+pub async fn start<R: Runtime>(rt: R, config: Config) -> Result<Node<R>, Fault> {
+    start_with(rt, config, Authentication::default()).await
+}
+
+/// Like [`start`], with another authentication.
+pub async fn start_with<R: Runtime>(
+    rt: R,
+    config: Config,
+    authentication: Authentication,
+) -> Result<Node<R>, Fault> {
+    let (node, turns, hubs) = assemble(&rt, config, authentication).await?;
+    for hub in hubs {
+        rt.spawn("watch-hub", hubs::run(hub));
+    }
+    rt.spawn_consensus(
+        "peers",
+        arrivals::listen(rt.clone(), node.inner.incarnations.clone(), node.inner.stopping.clone()),
+    );
+    if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
+        rt.spawn("turns", turn::run(turns));
+    } else {
+        rt.spawn_turns(turn::run(turns));
+    }
+    Ok(node)
+}
+
+/// Like [`start`], for a host that polls the member instead of running its loops as tasks.
+pub async fn start_polled<R: Runtime>(rt: R, config: Config) -> Result<(Node<R>, PolledNode<R>), Fault> {
+    start_polled_with(rt, config, Authentication::default()).await
+}
+
+/// Like [`start_polled`], with another authentication.
+pub async fn start_polled_with<R: Runtime>(
+    rt: R,
+    config: Config,
+    authentication: Authentication,
+) -> Result<(Node<R>, PolledNode<R>), Fault> {
+    let (node, turns, hubs) = assemble(&rt, config, authentication).await?;
+    let polled = PolledNode::new(rt, node.inner.incarnations.clone(), turns, hubs);
+    Ok((node, polled))
+}
+
+/// The member and its loops, which do not run yet. The tasks that write to its disk do.
+type Assembled<R> = (Node<R>, Turns<R>, Vec<HubTurns<R>>);
+
+async fn assemble<R: Runtime>(
+    rt: &R,
+    config: Config,
+    authentication: Authentication,
+) -> Result<Assembled<R>, Fault> {
+    let limits = config.limits;
+    limits.check().map_err(Fault)?;
+    let (config, meters, stopping) = (Arc::new(config), Arc::new(Meters::default()), Latch::default());
+    let budgets = Arc::new(Budgets::new(&config));
+    let found = recovery::recover(rt, &config).await?;
+    let (recovered, open) = match found {
+        Some((recovered, open)) => {
+            let metadata = &recovered.log.metadata;
+            let id = (metadata.node_id, metadata.cluster_id);
+            if id != (config.me.id.0, config.cluster_id.0) {
+                return Err(Fault(format!(
+                    "the log belongs to member {:x} of cluster {:x}, not to {} of {}",
+                    id.0, id.1, config.me.id, config.cluster_id
+                )));
+            }
+            (Some(recovered), Some(open))
+        }
+        None => (None, None),
+    };
+    let log = recovered.as_ref().map(|recovered| &recovered.log);
+    let known = (Known::open(rt, config.me.id, log).await?, incarnations::is_blank(log));
+    let mut effects = Effects::default();
+    let spills = SpillWriter {
+        rt: rt.clone(),
+        config: config.clone(),
+        meters: meters.clone(),
+        stopping: stopping.clone(),
+    };
+    let now = rt.now();
+    let mut replica = Replica::begin_boot(Config::clone(&config), recovered, rt.entropy(), now, &mut effects);
+    while let Some(keyspace) = replica.replay(now, &mut effects) {
+        replica.replayed_spill(now, spills.spill(keyspace).await);
+    }
+    if rt.traces_raft() {
+        replica.trace_raft();
+    }
+
+    if let Some(why) = effects.iter().find_map(|effect| match effect {
+        Effect::Halt { why } => Some(why.clone()),
+        _ => None,
+    }) {
+        return Err(Fault(why));
+    }
+    let first = replica.update();
+    versions::check(rt, config.me.id, &first.view).await?;
+    let (feeder, archiver) = rt
+        .archiving()
+        .map(|archiving| {
+            let feeder = Feeder::new(rt, &mut replica, archiving.settings);
+            let archiver = Arc::new(Archiver::new(archiving, feeder.feed()));
+            (feeder, archiver)
+        })
+        .unzip();
+    let hub_config = HubConfig {
+        progress_interval: config.watch_progress_interval,
+        election_timeout: config.election_timeout,
+        slice_changes_max: config.watch_slice_changes,
+        limits,
+        bugs: config.bugs,
+    };
+    let replies_max = config.watch_replies_max;
+    // No note reports a version that comes from a checkpoint.
+    if let Some(version) = &first.view.cluster_version {
+        meters.cluster_versions.note(version.to_string());
+    }
+    let rng = &mut Rng::from_seed(rt.entropy());
+    let (watch_hubs, hubs) =
+        WatchHubs::new(rt, &first, hub_config, replies_max, &meters, &budgets.unread, rng);
+    let inbox = Mailbox::bounded(limits.inbox);
+    let latest_state = LatestState::new(first);
+    let incarnations =
+        Arc::new(Incarnations::new(rt.clone(), config.clone(), known, latest_state.clone(), inbox.clone()));
+    rt.spawn_pinned("incarnations", incarnations.clone().keep_saved(stopping.clone()));
+    let inner = Arc::new(Inner {
+        rt: rt.clone(),
+        config,
+        pending: PendingRequests::new(inbox.clone(), R::wake_after_batch),
+        latest_state,
+        incarnations,
+        final_state: Mailbox::bounded(1),
+        watch_hubs,
+        meters: meters.clone(),
+        credentials: Arc::new(Credentials::new(authentication)),
+        inbox: inbox.clone(),
+        stopping,
+        stopped: Latch::default(),
+        expelled: Latch::default(),
+        released: Latch::default(),
+        trusted: Latch::default(),
+        inbound_streams: transfer::InboundStreams::default(),
+        size_probe: SizeProbe::default(),
+        budgets: budgets.clone(),
+        archiver,
+        pool: Pool::new(&limits),
+        renewals: Renewals::default(),
+    });
+    let node = Node { inner, caller: Caller::default() };
+    let executor = EffectExecutor {
+        rt: rt.clone(),
+        me: node.inner.config.me.id,
+        log: Mailbox::bounded(1),
+        checkpoints: Mailbox::bounded(1),
+        spills: Mailbox::bounded(1),
+        outgoing: Mailbox::bounded(1),
+        decisions: Mailbox::bounded(1),
+        final_state: node.inner.final_state.clone(),
+        incarnations: node.inner.incarnations.clone(),
+        latest_state: node.inner.latest_state.clone(),
+        watch_hubs: node.inner.watch_hubs.clone(),
+        pending: node.inner.pending.clone(),
+        meters: meters.clone(),
+        heartbeat_interval: node.inner.config.heartbeat_interval,
+        slow_apply: node.inner.config.slow_apply,
+        retired: Retired::new(&limits),
+        credentials: node.inner.credentials.clone(),
+        expelled: node.inner.expelled.clone(),
+        released: node.inner.released.clone(),
+        versions: Mailbox::bounded(1),
+        led: 0,
+        feeder,
+        turn: Turn::default(),
+        wakers: Vec::new(),
+    };
+    let ended = node.inner.stopped.clone();
+    let bugs = node.inner.config.bugs;
+    let checkpoints = CheckpointWriter {
+        rt: rt.clone(),
+        work: executor.checkpoints.clone(),
+        inbox: inbox.clone(),
+        stopping: node.inner.stopping.clone(),
+        meters: meters.clone(),
+        config: node.inner.config.clone(),
+        budgets: budgets.clone(),
+    };
+    start_snapshot_transfer(&node, &executor, &checkpoints);
+    rt.spawn_background("checkpoint-writer", checkpoint_writer::run(checkpoints));
+    rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
+    if node.config().memory.is_some() {
+        rt.spawn_pinned("memory-watch", monitor::watch_memory(node.clone(), inbox.clone()));
+    }
+    if node.config().disk.is_some() {
+        rt.spawn_pinned("disk-watch", monitor::watch_disk(node.clone()));
+    }
+    let governor = Governor::new(rt, &node.inner.config, &budgets, &meters);
+    let stopping = node.inner.stopping.clone();
+    let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
+    let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
+    rt.spawn_wal_writer(wal_writer::run(writer, open));
+    rt.spawn("renewals", renewal_dispatch::run(node.clone()));
+    rt.spawn("versions", versions::run(node.clone(), executor.versions.clone()));
+    if corruption::is_wanted(node.config()) {
+        rt.spawn("corruption", corruption::run(node.clone()));
+    } else {
+        node.inner.trusted.open();
+    }
+    archiver::start(&node);
+    let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
+    node.inner.meters.recording.set(u64::from(recorder.is_some()));
+    let size_probe = node.inner.size_probe.clone();
+    let turns = Turns::new(replica, effects, inbox, governor, executor, recorder, size_probe);
+    Ok((node, turns, hubs))
+}
+
+fn start_snapshot_transfer<R: Runtime>(
+    node: &Node<R>,
+    executor: &EffectExecutor<R>,
+    writer: &CheckpointWriter<R>,
+) {
+    let CheckpointWriter { rt, inbox, stopping, meters, .. } = writer;
+    let (rt, received_snapshots, config) =
+        (rt.clone(), transfer::ReceivedSnapshots::default(), node.config());
+    let sender = transfer::Sender {
+        rt: rt.clone(),
+        work: executor.outgoing.clone(),
+        inbox: inbox.clone(),
+        stopping: stopping.clone(),
+        meters: meters.clone(),
+        limits: config.limits,
+        budgets: node.inner.budgets.clone(),
+    };
+    let receiver = transfer::Receiver {
+        rt: rt.clone(),
+        inbox: inbox.clone(),
+        stopping: stopping.clone(),
+        meters: meters.clone(),
+        received_snapshots: received_snapshots.clone(),
+        me: config.me.id,
+        bytes_max: transfer::bytes_max(config.quota_backend_bytes),
+        synced_bytes: config.limits.snapshot_synced_bytes as u64,
+        inbound_streams: node.inner.inbound_streams.clone(),
+    };
+    let installer = transfer::Installer {
+        rt: rt.clone(),
+        work: executor.decisions.clone(),
+        inbox: inbox.clone(),
+        received_snapshots,
+        latest_state: node.inner.latest_state.clone(),
+        writer: writer.with_work(Mailbox::bounded(1)),
+    };
+    rt.spawn("snapshot-sender", sender.run());
+    rt.spawn("snapshot-receiver", receiver.run());
+    rt.spawn_pinned("snapshot-installer", installer.run());
+}

@@ -1,0 +1,213 @@
+//! Authentication: tokens identify callers, and passwords get them a token. Permissions are checked by `auth` in the
+//! core.
+mod simple;
+
+use crate::{Node, Runtime};
+use detcd_core::{ClientError, Moment, Span, StateUpdate, auth::Principal, auth::TokenChange};
+use simple::SimpleTokens;
+use std::{fmt, sync::Arc};
+
+#[derive(Clone, Debug)]
+pub struct Authentication {
+    pub tokens: Tokens,
+    /// The cost of a bcrypt hash, as a power of two: 4 to 31.
+    pub bcrypt_cost: u32,
+}
+
+#[derive(Clone)]
+pub enum Tokens {
+    /// No tokens: no user can log in.
+    None,
+    /// Random tokens, which all members learn from the log. They expire after `ttl` without use.
+    Simple { ttl: Span },
+    /// Signed tokens, which need no shared list.
+    Signed(Arc<dyn Signer>),
+}
+
+/// Signs and verifies tokens. `now_secs` is the wall clock, in seconds since 1970.
+pub trait Signer: Send + Sync + 'static {
+    fn sign(&self, who: &Principal, now_secs: u64) -> Result<String, ClientError>;
+    /// None if the signature is wrong or the token has expired.
+    fn verify(&self, token: &str, now_secs: u64) -> Option<Principal>;
+}
+
+impl Default for Authentication {
+    /// etcd's defaults.
+    fn default() -> Authentication {
+        Authentication { tokens: Tokens::Simple { ttl: Span::secs(300) }, bcrypt_cost: 10 }
+    }
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Tokens::None => f.write_str("None"),
+            Tokens::Simple { ttl } => f.debug_struct("Simple").field("ttl", ttl).finish(),
+            Tokens::Signed(_) => f.write_str("Signed"),
+        }
+    }
+}
+
+/// The credentials of a caller.
+#[derive(Clone, Debug, Default)]
+pub struct Caller {
+    token: Option<Arc<str>>,
+    /// The common name of a verified certificate.
+    name: Option<Arc<str>>,
+}
+
+impl Caller {
+    /// Ignores a leading `Bearer `.
+    pub fn with_token(token: &str) -> Caller {
+        Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), name: None }
+    }
+
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+
+    /// Adds the common name of a verified certificate. A token takes precedence.
+    pub fn with_name(mut self, common_name: &str) -> Caller {
+        self.name = Some(common_name.into());
+        self
+    }
+}
+
+pub(crate) struct Credentials {
+    tokens: TokenStore,
+    pub bcrypt_cost: u32,
+}
+
+enum TokenStore {
+    None,
+    Simple(SimpleTokens),
+    Signed(Arc<dyn Signer>),
+}
+
+impl Credentials {
+    pub fn new(authentication: Authentication) -> Credentials {
+        let tokens = match authentication.tokens {
+            Tokens::None => TokenStore::None,
+            Tokens::Simple { ttl } => TokenStore::Simple(SimpleTokens::new(ttl)),
+            Tokens::Signed(signer) => TokenStore::Signed(signer),
+        };
+        Credentials { tokens, bcrypt_cost: authentication.bcrypt_cost }
+    }
+
+    /// Applies a token change from the log. Signed tokens ignore it.
+    pub fn apply(&self, change: TokenChange, now: Moment) {
+        if let TokenStore::Simple(tokens) = &self.tokens {
+            tokens.apply(change, now);
+        }
+    }
+
+    /// The random part of a new simple token; empty for other kinds.
+    pub fn token_prefix(&self, secret: impl FnOnce() -> [u8; 32]) -> String {
+        match &self.tokens {
+            TokenStore::Simple(_) => simple::letters(secret()),
+            TokenStore::None | TokenStore::Signed(_) => String::new(),
+        }
+    }
+
+    /// The token for a user who has logged in. `assigned` is the simple token from the log.
+    pub fn finish(&self, assigned: String, who: &Principal, now_secs: u64) -> Result<String, ClientError> {
+        match &self.tokens {
+            TokenStore::None => Err(ClientError::AuthFailed),
+            TokenStore::Simple(_) => Ok(assigned),
+            TokenStore::Signed(signer) => signer.sign(who, now_secs),
+        }
+    }
+}
+
+const NANOS_PER_SEC: u64 = 1_000_000_000;
+
+impl<R: Runtime> Node<R> {
+    /// The same member, used on behalf of this caller.
+    pub fn asked_by(&self, caller: Caller) -> Node<R> {
+        Node { inner: self.inner.clone(), caller }
+    }
+
+    /// The user behind the caller, and the state that was used to find it. The default principal if auth is disabled
+    /// or the caller has no credentials; [`ClientError::InvalidAuthToken`] for an unknown token.
+    pub(crate) async fn principal(&self) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
+        let update = self.latest();
+        if !update.view.auth.is_enabled() {
+            return Ok((Principal::default(), update));
+        }
+        // The box keeps the futures of all calls small.
+        Box::pin(self.identify(update)).await
+    }
+
+    async fn identify(
+        &self,
+        mut update: Arc<StateUpdate>,
+    ) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
+        let Some(token) = self.caller.token.as_deref() else {
+            let named =
+                |name: &Arc<str>| Principal { name: name.to_string(), revision: update.view.auth.revision() };
+            return Ok((self.caller.name.as_ref().map(named).unwrap_or_default(), update));
+        };
+        let principal = match &self.inner.credentials.tokens {
+            TokenStore::None => None,
+            TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()),
+            TokenStore::Simple(tokens) => {
+                let index = simple::index(token).ok_or(ClientError::InvalidAuthToken)?;
+                if update.raft_status.applied <= index {
+                    // The token names the entry before the one that assigned it.
+                    let made_at = tokens.made_at(token).unwrap_or(index.saturating_add(1));
+                    if update.raft_status.applied < made_at {
+                        self.applied(made_at).await?;
+                        update = self.latest();
+                    }
+                }
+                let revision = update.view.auth.revision();
+                tokens.user(token, self.inner.rt.now()).map(|name| Principal { name, revision })
+            }
+        };
+        Ok((principal.ok_or(ClientError::InvalidAuthToken)?, update))
+    }
+
+    /// The caller's name, for logs. `None` without credentials, and for a token that this member does not know.
+    pub fn user(&self) -> Option<String> {
+        let Some(token) = self.caller.token.as_deref() else {
+            return self.caller.name.as_ref().map(ToString::to_string);
+        };
+        match &self.inner.credentials.tokens {
+            TokenStore::None => None,
+            TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()).map(|who| who.name),
+            TokenStore::Simple(tokens) => tokens.user(token, self.inner.rt.now()),
+        }
+    }
+
+    pub(crate) fn wall_secs(&self) -> u64 {
+        self.inner.rt.wall_nanos() / NANOS_PER_SEC
+    }
+
+    /// Waits until this member has applied the entry that assigned a token. The token may come from a member that is
+    /// ahead, or may be forged.
+    async fn applied(&self, index: u64) -> Result<(), ClientError> {
+        let rt = &self.inner.rt;
+        let deadline = rt.now() + self.config().request_timeout();
+        let reached = self
+            .inner
+            .latest_state
+            .wait_for_or_timeout(|update| update.raft_status.applied >= index, rt.sleep_until(deadline));
+        match self.inner.stopping.or_open(reached).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(ClientError::InvalidAuthToken),
+            None => Err(ClientError::Stopped),
+        }
+    }
+
+    /// Requires a logged-in user, if auth is enabled.
+    pub(crate) async fn require_known(&self) -> Result<(), ClientError> {
+        let (who, update) = self.principal().await?;
+        update.view.auth.permit_known(&who)
+    }
+
+    /// Requires the role `root`, if auth is enabled.
+    pub(crate) async fn require_admin(&self) -> Result<(), ClientError> {
+        let (who, update) = self.principal().await?;
+        update.view.auth.permit_admin(&who)
+    }
+}

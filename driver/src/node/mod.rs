@@ -1,0 +1,275 @@
+//! [`Node`], the handle to a running member, and the state that its requests share.
+pub mod admission;
+pub mod archiver;
+pub mod credentials;
+pub mod pool;
+pub mod renewals;
+
+use crate::{
+    Level, Runtime, Step,
+    budget::Budgets,
+    observe::{meters::Meters, size_probe::SizeProbe},
+    peer::{incarnations::Incarnations, snapshot_transfer as transfer},
+    storage::backend_file,
+    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox, pending_requests::PendingRequests},
+    watch::hubs::WatchHubs,
+};
+use archiver::Archiver;
+use credentials::{Caller, Credentials};
+use detcd_core::{
+    ClientError, Config, Input, Line, MemberId, Moment, Order, Outcome, Reply, SeededBug, Span, StateUpdate,
+    View, auth::Principal, checkpoint::LogPosition, saved::Sizes, state::tally,
+};
+use detcd_proto::etcdserverpb as pb;
+use pool::Pool;
+use renewals::Renewals;
+use std::sync::Arc;
+
+/// A removed member keeps running for this long, or for two election timeouts, unless the others know of the removal
+/// before: they may need its vote once more.
+const EXPELLED_DELAY: Span = Span::secs(1);
+
+/// A cheap handle to a running member, on behalf of one caller. The methods in `front/` are the calls of etcd's API.
+pub struct Node<R: Runtime> {
+    pub(crate) inner: Arc<Inner<R>>,
+    pub(crate) caller: Caller,
+}
+
+pub(crate) struct Inner<R: Runtime> {
+    pub rt: R,
+    pub config: Arc<Config>,
+    pub pending: PendingRequests,
+    pub latest_state: LatestState,
+    pub watch_hubs: WatchHubs,
+    pub meters: Arc<Meters>,
+    pub credentials: Arc<Credentials>,
+    pub incarnations: Arc<Incarnations<R>>,
+    pub inbox: Mailbox<Input>,
+    pub final_state: Mailbox<(View, LogPosition)>,
+    pub stopping: Latch,
+    pub stopped: Latch,
+    pub expelled: Latch,
+    pub released: Latch,
+    /// Opens when the initial corruption check has passed or has taken too long.
+    pub trusted: Latch,
+    pub inbound_streams: transfer::InboundStreams,
+    pub size_probe: SizeProbe,
+    pub budgets: Arc<Budgets>,
+    pub archiver: Option<Arc<Archiver>>,
+    pub pool: Pool,
+    pub renewals: Renewals,
+}
+
+/// The lengths of a member's queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Loads {
+    pub inbox: usize,
+    /// The highest number of requests that ever waited for the core at once.
+    pub pending: usize,
+    /// Messages in the longest inbox of a watch hub.
+    pub hub_inbox: usize,
+}
+
+impl<R: Runtime> Clone for Node<R> {
+    fn clone(&self) -> Self {
+        Node { inner: self.inner.clone(), caller: self.caller.clone() }
+    }
+}
+
+impl<R: Runtime> Node<R> {
+    pub fn config(&self) -> &Config {
+        &self.inner.config
+    }
+
+    /// The latest committed state that this member has applied, and its Raft status.
+    pub fn latest(&self) -> Arc<StateUpdate> {
+        self.inner.latest_state.latest()
+    }
+
+    pub fn meters(&self) -> &Meters {
+        &self.inner.meters
+    }
+
+    /// How long the write to the log that is under way has taken so far; zero if there is none. A write that waits
+    /// for space begins again every second.
+    pub fn log_write_time(&self) -> Span {
+        match self.inner.meters.wal_begun_ns.get() {
+            0 => Span::ZERO,
+            begun => self.inner.rt.now() - Moment(begun),
+        }
+    }
+
+    /// Whether the log waits for space on its disk.
+    pub fn is_disk_full(&self) -> bool {
+        self.inner.meters.wal_full.get() > 0
+    }
+
+    /// The lengths of this member's queues.
+    pub fn loads(&self) -> Loads {
+        Loads {
+            inbox: self.inner.inbox.len(),
+            pending: self.inner.pending.slots(),
+            hub_inbox: self.inner.watch_hubs.longest_inbox(),
+        }
+    }
+
+    /// Asks the core and the watch hubs to measure their collections after their next turn. That visits the whole
+    /// state, so only tests do it.
+    pub fn ask_for_sizes(&self) {
+        self.inner.size_probe.ask();
+        self.inner.watch_hubs.ask_for_sizes();
+    }
+
+    /// The answer to the last [`Node::ask_for_sizes`], once it is complete.
+    pub fn sizes(&self) -> Option<Sizes> {
+        let mut sizes = self.inner.size_probe.sizes()?;
+        sizes.extend(self.inner.watch_hubs.sizes()?);
+        sizes.insert("pending_requests".into(), self.inner.pending.waiting());
+        Some(sizes)
+    }
+
+    /// Waits until this member serves: it has published its name through the log, and has passed the initial
+    /// corruption check, if that is enabled.
+    pub async fn ready(&self) {
+        self.inner.latest_state.wait_for(|update| update.raft_status.is_published).await;
+        self.inner.trusted.wait().await;
+    }
+
+    /// Waits until this member has been removed from the cluster and the others know it or had time to learn of it. Stop it
+    /// then.
+    pub async fn expelled(&self) {
+        self.inner.expelled.wait().await;
+        let delay = self.inner.config.election_timeout.times(2).max(EXPELLED_DELAY);
+        let until = self.inner.rt.now() + delay;
+        let others_had_time = async {
+            self.inner.rt.sleep_until(until).await;
+            // A member that hears a leader is part of the cluster, whatever a single peer says.
+            self.inner.latest_state.wait_for(|update| update.raft_status.leader.is_none()).await;
+        };
+        self.inner.released.or_open(others_had_time).await;
+    }
+
+    /// Ends all watch streams behind the events published so far. Their clients continue at another member. For a server that
+    /// lets its connections end before it stops the member.
+    pub fn end_watches(&self) {
+        self.inner.watch_hubs.stop();
+    }
+
+    /// Refuses new requests, answers those that wait, transfers leadership if this member leads, and returns when the last
+    /// write is durable and `member/snap/db` has the state.
+    ///
+    /// A request that gets no answer within the request timeout ends with an error that leaves its outcome open.
+    pub async fn stop(&self) {
+        let (rt, pending) = (&self.inner.rt, &self.inner.pending);
+        pending.close();
+        let refuses_proposed = self.config().bugs.has(SeededBug::StopRefusesProposed);
+        if !refuses_proposed {
+            let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
+            // The other members answer a removed one no more.
+            self.inner.expelled.or_open(pending.drained().or_open(timeout)).await;
+        }
+        self.inner.archiver.iter().for_each(|archiver| archiver.close());
+        self.transfer_leadership_at_stop().await;
+        if let Some(archiver) = &self.inner.archiver {
+            archiver.wait_for_end(rt).await;
+        }
+        pending.stop(if refuses_proposed { &ClientError::Stopped } else { &ClientError::Timeout });
+        self.inner.stopping.open();
+        self.inner.inbox.close();
+        self.inner.stopped.wait().await;
+        let mut states = Vec::new();
+        self.inner.final_state.recv_batch(&mut states, 1).await;
+        if let Some((view, position)) = states.pop() {
+            backend_file::write_at_stop(rt, &self.inner.config, view, position).await;
+        }
+    }
+
+    async fn transfer_leadership_at_stop(&self) {
+        let (rt, update, me) = (&self.inner.rt, self.latest(), self.inner.config.me.id);
+        let others = update.view.members.iter().any(|member| !member.is_learner && member.id != me);
+        if update.raft_status.leader != Some(me) {
+            rt.announce(Line::new("skipped leadership transfer; local server is not leader"));
+        } else if !others {
+            rt.announce(Line::new("skipped leadership transfer for single voting member cluster"));
+        } else if !self.inner.expelled.is_open() {
+            // The other members would ignore a removed member.
+            let order = Order::TransferLeadership { to: None };
+            match self.inner.pending.ask_closed(|ticket| Input::Admin { ticket, order }).await {
+                Ok(_) => rt.announce(Line::new("leadership transfer finished")),
+                Err(error) => {
+                    rt.log(Level::Warn, Line::new("leadership transfer failed").text("error", error))
+                }
+            }
+        }
+    }
+
+    /// Transfers leadership to `to`, or to the most up-to-date voter. Returns when another member leads. Fails if this
+    /// member does not lead, or after a timeout.
+    pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), ClientError> {
+        let order = Order::TransferLeadership { to };
+        self.inner.pending.ask(|ticket| Input::Admin { ticket, order }).await.map(|_| ())
+    }
+
+    /// Proposes a request on behalf of the caller. Returns when this member has applied it.
+    pub(crate) fn propose(
+        &self,
+        request: pb::InternalRaftRequest,
+    ) -> impl Future<Output = Outcome> + Send + '_ {
+        // Boxed before the future begins, which would else have room for several copies.
+        let mut request = Box::new(request);
+        async move {
+            let (who, _) = self.principal().await?;
+            if !who.is_anonymous() {
+                let Principal { name, revision } = who;
+                request.header = Some(pb::RequestHeader { id: 0, username: name, auth_revision: revision });
+            }
+            self.propose_boxed(request).await
+        }
+    }
+
+    /// Like [`Node::propose`], for requests of the member itself and for those that need no user.
+    pub(crate) fn propose_internal(
+        &self,
+        request: pb::InternalRaftRequest,
+    ) -> impl Future<Output = Outcome> + Send + '_ {
+        self.propose_boxed(Box::new(request))
+    }
+
+    async fn propose_boxed(&self, request: Box<pb::InternalRaftRequest>) -> Outcome {
+        let (meters, rt, operation) = (&self.inner.meters, &self.inner.rt, tally::operation(&request));
+        let begun = rt.now();
+        let pending = meters.proposal();
+        let (outcome, timing) =
+            self.inner.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
+        drop(pending);
+        let outcome = match outcome {
+            // The box keeps the futures of writes small.
+            Ok(Reply::Deferred(deferred)) => Box::pin(self.read_deferred(*deferred)).await,
+            outcome => outcome,
+        };
+        rt.note_steps(&[
+            (Step::Receive, begun),
+            (Step::Queue, timing.taken),
+            (Step::Replicate, timing.answered.begun),
+            (Step::Apply, timing.answered.ended),
+        ]);
+        meters.answered(operation, outcome.as_ref().map(|_| ()), rt.now() - begun);
+        outcome
+    }
+
+    /// Waits until [`Node::latest`] is linearizable: at least as new as every request that was answered before this
+    /// call.
+    pub(crate) async fn read_point(&self) -> Result<(), ClientError> {
+        let (outcome, timing) = self.inner.pending.ask_timed(|ticket| Input::ReadPoint { ticket }).await;
+        self.inner.rt.note_steps(&[(Step::Queue, timing.taken), (Step::Confirm, timing.answered.begun)]);
+        match outcome.inspect_err(|error| self.inner.meters.read_failed(error))? {
+            Reply::ReadPoint => Ok(()),
+            other => unreachable!("a read point was answered with {other:?}"),
+        }
+    }
+
+    /// The header of a response that is made from `update` without the core.
+    pub(crate) fn header(&self, update: &StateUpdate) -> Option<pb::ResponseHeader> {
+        Some(self.inner.config.header(update.view.keyspace.revision(), update.raft_status.term))
+    }
+}

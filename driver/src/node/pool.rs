@@ -1,0 +1,184 @@
+//! The worker pool: heavy work of requests, off the serving threads.
+//!
+//! A job waits for a slot on its caller's task, so a caller that leaves takes its job out of the queue. A running job is
+//! dropped on its worker at its next yield.
+use crate::{Node, Runtime, sync::latch::Latch};
+use detcd_core::{ClientError, Limits, SeededBug};
+use std::{
+    collections::BTreeMap,
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicUsize},
+    task::{Context, Poll, Waker},
+};
+
+pub struct Pool {
+    long: Slots,
+    /// Brief jobs have their own slots, so that the get of a cold value does not wait for whole scans.
+    brief: Slots,
+    /// The number of coming reads that distrust the page cache.
+    pub wary_reads: AtomicUsize,
+}
+
+impl Pool {
+    pub fn new(limits: &Limits) -> Pool {
+        let [long, brief] = [limits.pool_jobs; 2].map(Slots::new);
+        Pool { long, brief, wary_reads: AtomicUsize::new(0) }
+    }
+}
+
+/// How a job is queued.
+#[derive(Clone, Copy)]
+pub struct Job {
+    /// It is expected to take few slices.
+    pub is_brief: bool,
+    /// It belongs to a write that has taken effect or a response that has begun, so a full queue does not refuse it. The
+    /// limits on those requests bound the number of such jobs.
+    pub is_admitted: bool,
+}
+
+/// A FIFO semaphore.
+#[derive(Clone)]
+struct Slots(Arc<Mutex<Queue>>);
+
+struct Queue {
+    /// Zero whenever `waiting` is not empty.
+    free: usize,
+    /// By order of arrival. A claim that is not listed holds a slot.
+    waiting: BTreeMap<u64, Waker>,
+    claims: u64,
+}
+
+/// A slot, or a place in the queue for one. Released on drop.
+struct Claim {
+    slots: Slots,
+    number: u64,
+}
+
+impl Slots {
+    fn new(free: usize) -> Slots {
+        Slots(Arc::new(Mutex::new(Queue { free, waiting: BTreeMap::new(), claims: 0 })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+
+    /// `None` if `waiting_max` claims wait already.
+    fn claim(&self, waiting_max: usize) -> Option<Claim> {
+        let mut queue = self.lock();
+        queue.claims += 1;
+        let number = queue.claims;
+        if queue.free > 0 {
+            queue.free -= 1;
+        } else if queue.waiting.len() < waiting_max {
+            queue.waiting.insert(number, Waker::noop().clone());
+        } else {
+            return None;
+        }
+        Some(Claim { slots: self.clone(), number })
+    }
+}
+
+impl Claim {
+    fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut queue = self.slots.lock();
+        let Some(waker) = queue.waiting.get_mut(&self.number) else { return Poll::Ready(()) };
+        let previous = std::mem::replace(waker, cx.waker().clone());
+        drop(queue);
+        // A waker may own the last reference to its task, and the task a claim.
+        drop(previous);
+        Poll::Pending
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut queue = self.slots.lock();
+        if let Some(waker) = queue.waiting.remove(&self.number) {
+            drop(queue);
+            return drop(waker);
+        }
+        let Some((_, next)) = queue.waiting.pop_first() else { return queue.free += 1 };
+        drop(queue);
+        next.wake();
+    }
+}
+
+struct OpenOnDrop(Latch);
+
+impl Drop for OpenOnDrop {
+    fn drop(&mut self) {
+        self.0.open();
+    }
+}
+
+impl<R: Runtime> Node<R> {
+    /// Runs `job` on the worker pool. The job must yield between bounded slices and must not wait for another job.
+    /// Dropping this future cancels it.
+    ///
+    /// Errors: [`ClientError::TooManyRequests`] if the queue is full.
+    pub async fn offload<T: Send + 'static>(
+        &self,
+        job: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, ClientError> {
+        self.offload_as(Job { is_brief: false, is_admitted: false }, job).await
+    }
+
+    pub(crate) async fn offload_as<T: Send + 'static>(
+        &self,
+        Job { is_brief, is_admitted }: Job,
+        job: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, ClientError> {
+        let slots = if is_brief { &self.inner.pool.brief } else { &self.inner.pool.long };
+        let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
+        let claim = slots.claim(waiting_max).ok_or(ClientError::TooManyRequests)?;
+        poll_fn(|cx| claim.poll(cx)).await;
+        let (caller_left, job_ended) = (Latch::default(), Latch::default());
+        let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);
+        let _cancel = (!outlives_caller).then(|| OpenOnDrop(caller_left.clone()));
+        let output = Arc::new(Mutex::new(None));
+        let (sent, ended) = (output.clone(), OpenOnDrop(job_ended.clone()));
+        self.inner.rt.spawn_worker("pool-job", async move {
+            let _held = (claim, ended);
+            let mut job = pin!(job);
+            let unless_left =
+                poll_fn(|cx| if caller_left.is_open() { Poll::Pending } else { job.as_mut().poll(cx) });
+            let done = caller_left.or_open(unless_left).await;
+            *sent.lock().expect("nothing panics while it holds this lock") = done;
+        });
+        job_ended.wait().await;
+        let done = output.lock().expect("nothing panics while it holds this lock").take();
+        // Only a runtime that shuts down drops a job whose caller waits.
+        done.ok_or(ClientError::Timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::woken::Woken;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    fn holds(claim: &Claim) -> bool {
+        claim.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn slots_are_granted_in_order_of_arrival() {
+        let slots = Slots::new(1);
+        let [first, second, third, fourth] = [(); 4].map(|()| slots.claim(3).unwrap());
+        assert!(slots.claim(3).is_none(), "the queue is full");
+        assert_eq!([&first, &second, &third, &fourth].map(holds), [true, false, false, false]);
+        let woken = Arc::<Woken>::default();
+        assert!(third.poll(&mut Context::from_waker(&woken.clone().into())).is_pending());
+        drop(second);
+        assert_eq!(woken.0.load(Relaxed), 0, "a claim that waited frees no slot");
+        drop(first);
+        assert_eq!(woken.0.load(Relaxed), 1);
+        let fifth = slots.claim(3).unwrap();
+        assert_eq!([&third, &fourth, &fifth].map(holds), [true, false, false]);
+        drop((third, fourth, fifth));
+        assert_eq!(slots.lock().free, 1);
+    }
+}

@@ -1,0 +1,136 @@
+//! Logs the notes of the core and counts some of them.
+use crate::{Level, Runtime, observe::meters::Meters};
+use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER};
+
+pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
+    if let Note::LeaderChanged { leader: Some(_), .. } = note {
+        meters.leader_changes.add(1);
+        meters.leader_since.set(rt.wall_nanos());
+    }
+    if let Note::AlarmRaised { member, alarm } | Note::AlarmCleared { member, alarm } = note {
+        meters.alarms.note((*member, *alarm));
+    }
+    if let Note::ClusterVersion { version } = note {
+        meters.cluster_versions.note(version.clone());
+    }
+    rt.log(level(note), note.line());
+}
+
+/// Logs a new leader in the words of etcd's Raft library, which scripts wait for.
+pub fn announce_leader<R: Runtime>(rt: &R, me: MemberId, leader: MemberId, term: u64) {
+    rt.announce(Line::formatted(format_args!("raft.node: {me} elected leader {leader} at term {term}")));
+}
+
+/// Logs a change of the cluster version in etcd's words, which scripts wait for. `view` is the state before the
+/// change.
+pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
+    match &view.cluster_version {
+        Some(from) => {
+            rt.announce(Line::new("updated cluster version").with("from", &from[..]).with("to", version));
+        }
+        None => rt.announce(Line::new("set initial cluster version").with("cluster-version", version)),
+    }
+    if view.downgrade.as_ref().is_some_and(|target| *target.as_str() == *version) {
+        let line = Line::new("The server is ready to downgrade");
+        rt.announce(line.with("target-version", version).with("server-version", SERVER.to_string()));
+    }
+}
+
+/// Logs a slow apply in etcd's words.
+pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
+    let line = Line::new("apply request took too long");
+    rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
+}
+
+/// The work of a turn, to explain a late heartbeat after it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastTurn {
+    pub took: Span,
+    pub inputs: usize,
+    /// The entries that it finished applying.
+    pub entries: u64,
+    pub is_mid_entry: bool,
+    pub pace: Pace,
+}
+
+/// etcd's message, which alerts match, and the cause. The WAL has a dedicated thread, so its disk is never the cause.
+pub fn late_heartbeat(interval: Span, late: Span, last_turn: &LastTurn) -> Line {
+    let line = Line::new(
+        "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
+    )
+    .with("heartbeat-interval", millis(interval))
+    .with("expected-duration", millis(interval.times(2)))
+    .with("exceeded-duration", millis(Span(late.0 - interval.0)));
+    if last_turn.took.times(2) < late {
+        let cause = "the consensus thread did not run: CPU starvation or throttling, swapping, a paused process, \
+                     or a flood on the peer port";
+        return line.with("cause", cause);
+    }
+    line.with("cause", "the previous turn of the consensus thread was slow")
+        .with("turn-took", millis(last_turn.took))
+        .with("turn-inputs", last_turn.inputs as u64)
+        .with("turn-applied-entries", last_turn.entries)
+        .with("turn-in-large-entry", last_turn.is_mid_entry)
+        .with("turn-compaction-records", last_turn.pace.compaction_visits as u64)
+        .with("turn-relocation-records", last_turn.pace.relocation_visits as u64)
+}
+
+fn millis(span: Span) -> String {
+    format!("{}ms", span.as_millis())
+}
+
+fn level(note: &Note) -> Level {
+    match note {
+        Note::Booted { .. }
+        | Note::BecameFollower { .. }
+        | Note::BecamePreCandidate { .. }
+        | Note::BecameCandidate { .. }
+        | Note::BecameLeader { .. }
+        | Note::LeaderChanged { .. }
+        | Note::CheckpointTaken { .. }
+        | Note::CheckpointSaved { .. }
+        | Note::TransferStarted { .. }
+        | Note::MembershipChanged { .. }
+        | Note::MemberApplied { .. }
+        | Note::MemberAdded(_)
+        | Note::MemberRemoved(_)
+        | Note::MemberUpdated(_)
+        | Note::MemberPromoted(_)
+        | Note::LogTailFound { .. }
+        | Note::SnapshotSending { .. }
+        | Note::SnapshotApplying { .. }
+        | Note::SnapshotApplied { .. }
+        | Note::SnapshotRestored { .. }
+        | Note::CompactionStarted { .. }
+        | Note::CompactionCompleted { .. }
+        | Note::ClusterVersion { .. } => Level::Info,
+        Note::QuorumLost { .. }
+        | Note::Expelled { .. }
+        | Note::DiskStuck { .. }
+        | Note::TransferAborted { .. }
+        | Note::AlarmRaised { .. }
+        | Note::AlarmCleared { .. }
+        | Note::SpaceLow { .. }
+        | Note::CompactionFailed { .. }
+        | Note::LeaseNotRevoked { .. }
+        | Note::SnapshotNeeded { .. }
+        | Note::MessageRefused { .. } => Level::Warn,
+        Note::LogTailLost { .. } => Level::Error,
+        Note::LogCompacted { .. } | Note::LeaseExpired { .. } => Level::Debug,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_heartbeat_names_the_slow_turn_or_the_starved_thread() {
+        let line = |took| {
+            let last_turn = LastTurn { took: Span::millis(took), entries: 7, ..LastTurn::default() };
+            late_heartbeat(Span::millis(100), Span::millis(500), &last_turn).to_string()
+        };
+        assert!(line(450).contains("previous turn") && line(450).contains("450ms"), "{}", line(450));
+        assert!(line(1).contains("did not run") && !line(1).contains("turn-took"), "{}", line(1));
+    }
+}

@@ -1,0 +1,114 @@
+//! The file `member/incarnations`: this data directory's incarnation, and the first incarnation seen of each peer.
+use super::Incarnation;
+use crate::{Disk, Fault, File, Level, Runtime, storage::wal_writer};
+use bytes::{Buf as _, BufMut as _};
+use detcd_core::{Line, MemberId, crc32c, wal};
+use std::{collections::BTreeMap, io};
+
+const FOLDER: &str = "member";
+const NAME: &str = "incarnations";
+const MAGIC: &[u8] = b"detcdinc\x01\0\0\0";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Known {
+    pub own: Incarnation,
+    /// By the low half of the member ID.
+    pub peers: BTreeMap<u32, Incarnation>,
+}
+
+impl Known {
+    /// The incarnations for this start. `log`: `None` if the member has no WAL yet. A new incarnation is durable before
+    /// the WAL exists, so that no crash can turn it into [`Incarnation::INHERITED`].
+    pub async fn open(rt: &impl Runtime, me: MemberId, log: Option<&wal::Replayed>) -> Result<Known, Fault> {
+        let fault = |error| Fault(format!("{FOLDER}/{NAME}: {error}"));
+        if let Some(log) = log {
+            match read(rt.disk()).await.map_err(fault)?.map(|bytes| Known::decode(me, &bytes)) {
+                Some(Some(known)) => return Ok(known),
+                Some(None) => {
+                    let line = Line::new("ignoring a damaged file").with("path", format!("{FOLDER}/{NAME}"));
+                    rt.log(Level::Warn, line);
+                }
+                None => {}
+            }
+            // A restore begins a history too.
+            if log.restored.is_none() || log.hard_state.term > wal::FOUNDING_TERM {
+                return Ok(Known { own: Incarnation::INHERITED, peers: BTreeMap::new() });
+            }
+        }
+        let known = Known { own: Incarnation::random(rt.entropy()), peers: BTreeMap::new() };
+        let mut is_logged = false;
+        loop {
+            match known.save(rt.disk(), me).await {
+                Err(error) if wal_writer::is_full(&error) => {
+                    if !std::mem::replace(&mut is_logged, true) {
+                        let line = "the start waits for space; free some, and the member goes on by itself";
+                        rt.log(Level::Error, Line::new(line).text("error", error));
+                    }
+                    rt.sleep_until(rt.now() + wal_writer::RETRY).await;
+                }
+                saved => return saved.map(|()| known).map_err(fault),
+            }
+        }
+    }
+
+    pub async fn save(&self, disk: &impl Disk, me: MemberId) -> io::Result<()> {
+        let (name, draft) = (format!("{FOLDER}/{NAME}"), format!("{FOLDER}/{NAME}.tmp"));
+        let mut file = disk.open(&draft).await?;
+        file.truncate(0).await?;
+        file.append(self.encode(me).into()).await?;
+        file.sync().await?;
+        drop(file);
+        disk.rename(&draft, &name).await?;
+        disk.sync_dir(FOLDER).await
+    }
+
+    fn encode(&self, me: MemberId) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        bytes.put_u64_le(me.0);
+        bytes.put_u32_le(self.own.0);
+        for (peer, incarnation) in &self.peers {
+            bytes.put_u32_le(*peer);
+            bytes.put_u32_le(incarnation.0);
+        }
+        bytes.put_u32_le(crc32c::of(&bytes));
+        bytes
+    }
+
+    /// `None` if the file is damaged or belongs to another member.
+    fn decode(me: MemberId, bytes: &[u8]) -> Option<Known> {
+        let (body, sum) = bytes.split_last_chunk()?;
+        let mut rest = body.strip_prefix(MAGIC).filter(|_| crc32c::of(body) == u32::from_le_bytes(*sum))?;
+        rest.try_get_u64_le().ok().filter(|id| *id == me.0)?;
+        let mut next = || rest.try_get_u32_le().ok();
+        let own = Incarnation(next()?);
+        Some(Known { own, peers: std::iter::from_fn(|| Some((next()?, Incarnation(next()?)))).collect() })
+    }
+}
+
+async fn read(disk: &impl Disk) -> io::Result<Option<bytes::Bytes>> {
+    if !disk.list(FOLDER).await?.iter().any(|name| name == NAME) {
+        return Ok(None);
+    }
+    disk.open(&format!("{FOLDER}/{NAME}")).await?.read_at(0, usize::MAX).await.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_fixed_and_any_damage_is_noticed() {
+        let (me, peers) = (MemberId(0x0102), [(7, Incarnation(0x30))].into());
+        let known = Known { own: Incarnation(0x20), peers };
+        let bytes = known.encode(me);
+        let body = b"detcdinc\x01\0\0\0\x02\x01\0\0\0\0\0\0\x20\0\0\0\x07\0\0\0\x30\0\0\0";
+        assert_eq!(bytes, [&body[..], &crc32c::of(body).to_le_bytes()].concat());
+        assert_eq!(Known::decode(me, &bytes), Some(known));
+        assert_eq!(Known::decode(MemberId(3), &bytes), None);
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 4;
+            assert_eq!((Known::decode(me, &flipped), Known::decode(me, &bytes[..at])), (None, None));
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Keeps a member that has lost its data from taking part in Raft under its old ID.
+//!
+//! Raft assumes that a member never forgets a vote or an entry. So each new data directory gets a random *incarnation*,
+//! messages carry it, and members remember the first incarnation of each peer. Two members that disagree exchange no Raft
+//! messages, so neither can overwrite the other's history (docs/internals/adr/0016-incarnations.md).
+mod file;
+mod guard;
+
+pub use file::Known;
+
+use crate::{
+    Arrival, Fault, Level, Net, PeerAnswer, PeerCall, Runtime,
+    peer::arrivals,
+    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
+};
+use detcd_core::{Config, Input, Line, Member, MemberId, wal};
+use detcd_proto::raftpb::Message;
+use guard::{Conflict, Guard, Verdict, has_started};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Begins a member's status error if a peer has data from before this member's data directory.
+pub const OLD_DATA_ELSEWHERE: &str = "two histories: the old data is on member ";
+/// Begins a member's status error if a peer has lost its data.
+pub const PEER_LOST_DATA: &str = "a peer has lost its data: member ";
+
+/// Identifies one data directory of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Incarnation(u32);
+
+impl Incarnation {
+    /// No incarnation is known, or the sender has none.
+    const NONE: Incarnation = Incarnation(0);
+    /// The directory had its data before it had an incarnation: etcd or an earlier version wrote it.
+    const INHERITED: Incarnation = Incarnation(1);
+    /// Expected of a member that has started, if its incarnation is unknown.
+    const STARTED: Incarnation = Incarnation(2);
+
+    fn random(entropy: u64) -> Incarnation {
+        Incarnation(entropy as u32 | 1 << 31)
+    }
+
+    /// Whether this directory began without the data of `earlier`.
+    fn replaces(self, earlier: Incarnation) -> bool {
+        self != earlier && self != Incarnation::INHERITED
+    }
+}
+
+pub struct Incarnations<R: Runtime> {
+    rt: R,
+    config: Arc<Config>,
+    guard: Mutex<Guard>,
+    latest_state: LatestState,
+    inbox: Mailbox<Input>,
+    /// Has an item while the file is out of date.
+    unsaved: Mailbox<()>,
+}
+
+/// Whether a member with this WAL has never answered a leader. No message leaves before its term is durable.
+pub fn is_blank(log: Option<&wal::Replayed>) -> bool {
+    log.is_none_or(|log| log.hard_state.term <= wal::FOUNDING_TERM && log.restored.is_none())
+}
+
+impl<R: Runtime> Incarnations<R> {
+    pub fn new(
+        rt: R,
+        config: Arc<Config>,
+        (known, is_blank): (Known, bool),
+        latest_state: LatestState,
+        inbox: Mailbox<Input>,
+    ) -> Incarnations<R> {
+        let guard = Mutex::new(Guard::new(config.me.id, known, is_blank, config.bugs));
+        Incarnations { rt, config, guard, latest_state, inbox, unsaved: Mailbox::bounded(1) }
+    }
+
+    fn guard(&self) -> MutexGuard<'_, Guard> {
+        self.guard.lock().expect("nothing panics while it holds this lock")
+    }
+
+    pub fn send(&self, mut message: Box<Message>) {
+        let has_started = |to| has_started(&self.latest_state.latest().view.members, to);
+        let may_leave = self.guard().mark(&mut message, has_started);
+        if may_leave {
+            self.rt.net().send(message);
+        }
+    }
+
+    pub fn receive(self: &Arc<Self>, arrival: Arrival) {
+        let Arrival::Message(mut message) = arrival else { return arrivals::deliver(&self.inbox, arrival) };
+        let verdict = self.guard().judge(&mut message);
+        self.carry_out(verdict, message);
+    }
+
+    fn carry_out(self: &Arc<Self>, verdict: Verdict, mut message: Box<Message>) {
+        let from = MemberId(message.from);
+        match verdict {
+            Verdict::Pass => arrivals::deliver(&self.inbox, Arrival::Message(message)),
+            Verdict::Learned => {
+                // A full mailbox already has the wake-up.
+                self.unsaved.push(()).ok();
+                arrivals::deliver(&self.inbox, Arrival::Message(message));
+            }
+            Verdict::Drop => {}
+            Verdict::Report(conflict) => self.report(from, conflict),
+            Verdict::Ask => {
+                let this = self.clone();
+                self.rt.spawn("ask-members", async move {
+                    let members = match this.rt.net().call(from, PeerCall::Members).await {
+                        Ok(PeerAnswer::Members(members)) => Some(members),
+                        _ => None,
+                    };
+                    let verdict = this.guard().answered(&mut message, members.as_deref());
+                    this.carry_out(verdict, message);
+                });
+            }
+        }
+    }
+
+    /// The peer has acknowledged entries that this leader never had.
+    pub fn found_ahead(&self, peer: MemberId) {
+        let is_new = self.guard().found_ahead(peer);
+        if is_new {
+            self.report(peer, Conflict::PeerIsAhead);
+        }
+    }
+
+    fn report(&self, peer: MemberId, conflict: Conflict) {
+        let (me, members) = (&self.config.me, self.latest_state.latest().view.members.clone());
+        let (other, urls) = describe(&members, peer);
+        let replace = |id, urls| format!("`etcdctl member replace {id} {urls} --remove-first`");
+        let keep_old = |holder| {
+            format!(
+                "To keep the old data: stop the other members, move their data directories aside, start {holder} with \
+                 --force-new-cluster-once, and add the others again"
+            )
+        };
+        let line = if conflict == Conflict::PeerDataLost {
+            let advice = format!(
+                "If most members still have their data, {} replaces it. If not, this member has the old data: keep its data \
+                 directory. {}",
+                replace(peer, urls),
+                keep_old("this member")
+            );
+            Line::new("a peer has lost its data, and takes no part in Raft with this member")
+                .text("advice", advice)
+        } else if members.iter().all(|member| member.client_urls.is_empty()) {
+            // This directory has no history that could be worth keeping.
+            let why = format!(
+                "member {} has already been bootstrapped: {other} has run with an earlier data directory of this member. If \
+                 that disk is not mounted, mount it. If the data is lost, move this data directory aside: {}, sent to a healthy \
+                 member, prints the settings with which this member joins again. To restore a snapshot, stop all members first",
+                me.id,
+                replace(me.id, me.peer_urls.join(","))
+            );
+            let rt = self.rt.clone();
+            return self.rt.spawn("halt", async move { rt.halt(Fault(why)).await });
+        } else {
+            let advice = format!(
+                "{}. To keep this history instead: move the data directory of {other} aside, and run {}",
+                keep_old(&other),
+                replace(peer, urls)
+            );
+            Line::new(
+                "found two histories of this cluster; this member has lost the old one, and a peer has it",
+            )
+            .text("advice", advice)
+        };
+        self.rt.log(Level::Error, line.with("remote-peer-id", peer));
+    }
+
+    /// Whether this member exchanges no Raft messages with the peer.
+    pub fn has_conflict(&self, peer: MemberId) -> bool {
+        self.guard().conflicts().any(|(id, _)| id == peer)
+    }
+
+    /// Whether this member may be the survivor of a cluster that was founded anew. Its hash would make it look corrupt.
+    pub fn is_left_behind(&self) -> bool {
+        let has_conflict = self.guard().conflicts().next().is_some();
+        has_conflict && self.latest_state.latest().raft_status.leader.is_none()
+    }
+
+    /// The errors in this member's status.
+    pub fn errors(&self, members: &[Member]) -> Vec<String> {
+        let guard = self.guard();
+        let conflicts = guard.conflicts().filter(|(id, _)| members.iter().any(|member| member.id == *id));
+        let error = |(peer, conflict)| match conflict {
+            Conflict::PeerDataLost => format!("{PEER_LOST_DATA}{peer}"),
+            Conflict::OwnDataLost | Conflict::PeerIsAhead => format!("{OLD_DATA_ELSEWHERE}{peer}"),
+        };
+        conflicts.map(error).collect()
+    }
+
+    /// Saves the incarnations of peers as they become known. May block on the disk.
+    pub async fn keep_saved(self: Arc<Self>, stopping: Latch) {
+        let saving = async {
+            while self.unsaved.recv_batch(&mut Vec::new(), 1).await {
+                let known = {
+                    let mut guard = self.guard();
+                    guard.forget(&self.latest_state.latest().view.removed);
+                    guard.known.clone()
+                };
+                // The WAL writer reports a disk that fails or is full.
+                if known.save(self.rt.disk(), self.config.me.id).await.is_err() {
+                    self.rt.sleep_until(self.rt.now() + self.config.election_timeout).await;
+                    self.unsaved.push(()).ok();
+                }
+            }
+        };
+        stopping.or_open(saving).await;
+    }
+}
+
+/// A peer's name for a message, and its peer URLs.
+fn describe(members: &[Member], id: MemberId) -> (String, String) {
+    match members.iter().find(|member| member.id == id) {
+        Some(Member { name, peer_urls, .. }) => {
+            let urls = peer_urls.join(",");
+            (format!("member {id} ({})", if name.is_empty() { &urls } else { name }), urls)
+        }
+        None => (format!("member {id}"), "URL".to_string()),
+    }
+}

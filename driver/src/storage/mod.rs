@@ -1,0 +1,9 @@
+//! The files of a data directory: the WAL, checkpoints and spill files, and recovery from them.
+pub mod backend_file;
+pub mod checkpoint_files;
+pub mod checkpoint_writer;
+pub mod damage;
+pub mod image;
+pub mod recovery;
+pub mod spill_writer;
+pub mod wal_writer;

@@ -1,0 +1,76 @@
+//! Writes hot records to a spill file, so that their values can leave the heap before the next checkpoint.
+//!
+//! The file is only rows, one after the other. It loses its name once it is mapped, and its space is free when its last
+//! value has moved on. A start never reads it: the log has the same values.
+use crate::{
+    Disk, File, Level, Runtime,
+    observe::meters::Meters,
+    storage::{checkpoint_files as files, image},
+    sync::{latch::Latch, mailbox::Mailbox},
+};
+use detcd_core::{
+    Config, Input, Line,
+    store::{ColdRecords, Keyspace, Packer},
+};
+use std::{io, mem, sync::Arc};
+
+pub struct SpillWriter<R: Runtime> {
+    pub rt: R,
+    pub config: Arc<Config>,
+    pub meters: Arc<Meters>,
+    pub stopping: Latch,
+}
+
+impl<R: Runtime> SpillWriter<R> {
+    pub async fn run(self, work: Mailbox<Box<Keyspace>>, inbox: Mailbox<Input>) {
+        let mut batch = Vec::new();
+        while work.recv_batch(&mut batch, 1).await {
+            for keyspace in batch.drain(..) {
+                inbox.push_completion(Input::Spilled { cold: self.spill(*keyspace).await });
+            }
+        }
+    }
+
+    /// `None` if the values stay on the heap.
+    pub async fn spill(&self, keyspace: Keyspace) -> Option<ColdRecords> {
+        let name = files::spill();
+        let written = self.write(&name, keyspace).await;
+        // The next spill or start removes a file that stays.
+        self.rt.disk().remove(&name).await.ok();
+        written.unwrap_or_else(|error| {
+            self.rt.log(Level::Warn, Line::new("failed to move values out of memory").text("error", error));
+            None
+        })
+    }
+
+    async fn write(&self, name: &str, keyspace: Keyspace) -> io::Result<Option<ColdRecords>> {
+        let mut file = self.rt.disk().open(name).await?;
+        if file.len().await? > 0 {
+            return Err(io::Error::other("the last spill file could not be removed"));
+        }
+        if file.map().await.is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
+            return Ok(None);
+        }
+        // Pages cannot be dropped before they are on the disk, and a sync of the log would wait for a large backlog.
+        let piece_bytes = self.config.limits.checkpoint_read_bytes;
+        let (mut packer, mut piece, mut offset) =
+            (Packer::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
+        let mut records = keyspace.hot_records().peekable();
+        while let Some(record) = records.next() {
+            let start = piece.len();
+            record.stored_value(&mut piece);
+            packer.add(record, &piece[start..], offset + start as u64);
+            if piece.len() >= piece_bytes || records.peek().is_none() {
+                if self.stopping.is_open() {
+                    return Ok(None);
+                }
+                offset += piece.len() as u64;
+                file.append(mem::take(&mut piece).into()).await?;
+                file.sync().await?;
+            }
+        }
+        self.meters.spilled_bytes.add(offset);
+        let mapped = image::map(&mut file, &self.config).await;
+        Ok(mapped.map(|mapped| packer.finish(mapped)))
+    }
+}

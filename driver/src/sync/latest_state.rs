@@ -1,0 +1,82 @@
+//! The latest state that the core has published. Readers take it without entering the main loop.
+use crate::sync::leadership::{CurrentLeadership, Leadership};
+use detcd_core::StateUpdate;
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::{Arc, Mutex, RwLock},
+    task::{Poll, Waker},
+};
+
+#[derive(Clone)]
+pub struct LatestState(Arc<Inner>);
+
+struct Inner {
+    latest: RwLock<Arc<StateUpdate>>,
+    /// Tasks that wait for a condition, for example during start and stop.
+    waiting: Mutex<Vec<Waker>>,
+    leadership: CurrentLeadership,
+}
+
+impl LatestState {
+    pub fn new(first: Arc<StateUpdate>) -> LatestState {
+        let leadership = CurrentLeadership::new(&first);
+        LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), waiting: Mutex::default() }))
+    }
+
+    /// `tell` shows the update to others. Readers wait meanwhile, so none of them reads an older state than was shown.
+    /// Returns the update that was the latest.
+    pub fn publish(
+        &self,
+        update: Arc<StateUpdate>,
+        tell: impl FnOnce(&Arc<StateUpdate>),
+    ) -> Arc<StateUpdate> {
+        let before = {
+            let mut latest = self.0.latest.write().expect("nothing panics while it holds this lock");
+            tell(&update);
+            self.0.leadership.update(&latest, &update);
+            std::mem::replace(&mut *latest, update)
+        };
+        let waiting =
+            std::mem::take(&mut *self.0.waiting.lock().expect("nothing panics while it holds this lock"));
+        for waker in waiting {
+            waker.wake();
+        }
+        before
+    }
+
+    pub fn leadership(&self) -> Leadership {
+        self.0.leadership.get()
+    }
+
+    pub fn latest(&self) -> Arc<StateUpdate> {
+        self.0.latest.read().expect("nothing panics while it holds this lock").clone()
+    }
+
+    /// Waits until the latest state satisfies `condition`. False if `timeout` ends first.
+    pub async fn wait_for_or_timeout(
+        &self,
+        condition: impl Fn(&StateUpdate) -> bool,
+        timeout: impl Future<Output = ()>,
+    ) -> bool {
+        let (mut state, mut timeout) = (pin!(self.wait_for(condition)), pin!(timeout));
+        poll_fn(|cx| match state.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(true),
+            Poll::Pending => timeout.as_mut().poll(cx).map(|()| false),
+        })
+        .await
+    }
+
+    /// Waits until the latest state satisfies `condition`.
+    pub async fn wait_for(&self, condition: impl Fn(&StateUpdate) -> bool) {
+        poll_fn(|cx| {
+            if condition(&self.latest()) {
+                return Poll::Ready(());
+            }
+            self.0.waiting.lock().expect("nothing panics while it holds this lock").push(cx.waker().clone());
+            // An update may have been published since the check above.
+            if condition(&self.latest()) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await
+    }
+}

@@ -1,0 +1,42 @@
+//! The leader that this member knows, with a signal for its replacement.
+//!
+//! `LatestState::wait_for` wakes its waiters at every state update. A call to the leader waits here, so that it costs
+//! writes nothing.
+use crate::sync::latch::Latch;
+use detcd_core::{MemberId, StateUpdate};
+use std::sync::{Mutex, MutexGuard};
+
+#[derive(Clone)]
+pub struct Leadership {
+    pub leader: Option<MemberId>,
+    /// Opens when the leader or the term changes.
+    pub changed: Latch,
+}
+
+pub struct CurrentLeadership(Mutex<Leadership>);
+
+impl CurrentLeadership {
+    pub fn new(first: &StateUpdate) -> CurrentLeadership {
+        CurrentLeadership(Mutex::new(Leadership {
+            leader: first.raft_status.leader,
+            changed: Latch::default(),
+        }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Leadership> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+
+    pub fn get(&self) -> Leadership {
+        self.lock().clone()
+    }
+
+    pub fn update(&self, before: &StateUpdate, after: &StateUpdate) {
+        let (before, after) = (&before.raft_status, &after.raft_status);
+        if (before.leader, before.term) != (after.leader, after.term) {
+            let next = Leadership { leader: after.leader, changed: Latch::default() };
+            let previous = std::mem::replace(&mut *self.lock(), next);
+            previous.changed.open();
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! A bounded queue with one reader that takes batches. It needs no async runtime, so it behaves the same under all of
+//! them.
+use crate::Runtime;
+use detcd_core::Moment;
+use std::{
+    collections::VecDeque,
+    future::{Future, poll_fn},
+    pin::pin,
+    ptr,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicPtr, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+pub struct Mailbox<T>(Arc<Shared<T>>);
+
+struct Shared<T> {
+    inner: Mutex<Inner<T>>,
+    /// Identifies the waker in `inner.reader`; null if there is none. A reader that is polled again while it waits needs
+    /// no lock.
+    waiting: AtomicPtr<()>,
+}
+
+struct Inner<T> {
+    queue: VecDeque<T>,
+    limit: usize,
+    reader: Option<Waker>,
+    closed: bool,
+    /// Batches taken since the reader last waited.
+    unbroken: u32,
+    /// A doorbell of [`Mailbox::push_quietly`] has not rung yet.
+    has_doorbell: bool,
+    /// See [`Mailbox::set_patience`].
+    patience: usize,
+}
+
+/// After this many batches without a wait, the reader yields to other tasks on its thread.
+const UNBROKEN_MAX: u32 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    Full,
+    Closed,
+}
+
+impl<T> Inner<T> {
+    fn push(&mut self, item: T, limit: usize) -> Result<(), Refused> {
+        if self.closed {
+            return Err(Refused::Closed);
+        }
+        if self.queue.len() >= limit {
+            return Err(Refused::Full);
+        }
+        self.queue.push_back(item);
+        Ok(())
+    }
+}
+
+impl<T> Shared<T> {
+    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+        self.inner.lock().expect("nothing panics while it holds this lock")
+    }
+
+    /// The waker of the reader, if it waits.
+    fn take_reader(&self, inner: &mut Inner<T>) -> Option<Waker> {
+        let reader = inner.reader.take();
+        if reader.is_some() {
+            self.waiting.store(ptr::null_mut(), Ordering::Release);
+        }
+        reader
+    }
+
+    fn wake_reader(&self, mut inner: MutexGuard<'_, Inner<T>>) {
+        let reader = self.take_reader(&mut inner);
+        drop(inner);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+}
+
+/// The doorbell.
+impl<T> Wake for Shared<T> {
+    fn wake(self: Arc<Self>) {
+        let mut inner = self.lock();
+        inner.has_doorbell = false;
+        if !inner.queue.is_empty() {
+            self.wake_reader(inner);
+        }
+    }
+}
+
+impl<T> Clone for Mailbox<T> {
+    fn clone(&self) -> Self {
+        Mailbox(self.0.clone())
+    }
+}
+
+impl<T: Send> Mailbox<T> {
+    pub fn bounded(limit: usize) -> Mailbox<T> {
+        let inner = Inner {
+            queue: VecDeque::new(),
+            limit,
+            reader: None,
+            closed: false,
+            unbroken: 0,
+            has_doorbell: false,
+            patience: 0,
+        };
+        Mailbox(Arc::new(Shared { inner: Mutex::new(inner), waiting: AtomicPtr::default() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+        self.0.lock()
+    }
+
+    /// Adds an item without waking the reader, so that more can join it. Returns a doorbell, which the caller must wake
+    /// soon, unless another is on its way. Until then, any other push wakes the reader as usual.
+    pub fn push_quietly(&self, item: T, is_patient: bool) -> Result<Option<Waker>, Refused>
+    where
+        T: 'static,
+    {
+        let mut inner = self.lock();
+        let limit = inner.limit;
+        inner.push(item, limit)?;
+        self.0.waiting.store(ptr::null_mut(), Ordering::Release);
+        let may_wait = is_patient && inner.queue.len() <= inner.patience;
+        let rings = inner.reader.is_some() && !may_wait && !std::mem::replace(&mut inner.has_doorbell, true);
+        Ok(rings.then(|| Waker::from(self.0.clone())))
+    }
+
+    /// Patient items need no doorbell while at most this many items wait. The reader promises that something else wakes it.
+    pub fn set_patience(&self, items: usize) {
+        let mut inner = self.lock();
+        inner.patience = items.min(inner.limit / 2);
+    }
+
+    pub fn push(&self, item: T) -> Result<(), Refused> {
+        let inner = self.lock();
+        let limit = inner.limit;
+        self.insert(inner, item, limit)
+    }
+
+    /// Like `push` with twice the limit, so that clients that fill the queue cannot block messages from peers.
+    pub fn push_urgent(&self, item: T) -> Result<(), Refused> {
+        let inner = self.lock();
+        let limit = inner.limit.saturating_mul(2);
+        self.insert(inner, item, limit)
+    }
+
+    /// For results of work that the reader started, which bounds their number. Dropped if the mailbox is closed.
+    pub fn push_completion(&self, item: T) {
+        // Fails only if the mailbox is closed.
+        self.insert(self.lock(), item, usize::MAX).ok();
+    }
+
+    /// Like `push_completion`, but leaves it to the caller to wake the reader.
+    pub fn push_unwoken(&self, item: T) -> Option<Waker> {
+        let mut inner = self.lock();
+        inner.push(item, usize::MAX).ok()?;
+        self.0.take_reader(&mut inner)
+    }
+
+    fn insert(&self, mut inner: MutexGuard<'_, Inner<T>>, item: T, limit: usize) -> Result<(), Refused> {
+        inner.push(item, limit)?;
+        self.0.wake_reader(inner);
+        Ok(())
+    }
+
+    pub fn len(&self) -> usize {
+        self.lock().queue.len()
+    }
+
+    /// For a busy reader: takes the first item, if `is_wanted` accepts it.
+    pub fn pop_if(&self, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
+        let queue = &mut self.lock().queue;
+        if is_wanted(queue.front()?) { queue.pop_front() } else { None }
+    }
+
+    /// Refuses new items. The reader still gets the waiting ones.
+    pub fn close(&self) {
+        let mut inner = self.lock();
+        inner.closed = true;
+        self.0.wake_reader(inner);
+    }
+
+    /// Waits for items and appends up to `max` of them. False when the mailbox is closed and empty.
+    pub async fn recv_batch(&self, into: &mut Vec<T>, max: usize) -> bool {
+        poll_fn(|cx| self.poll_batch(cx, into, max)).await
+    }
+
+    /// Like `recv_batch`, but returns without items at `deadline`. Polls the queue before the timer, so that the order
+    /// is deterministic.
+    pub async fn recv_until<R: Runtime>(
+        &self,
+        rt: &R,
+        deadline: Option<Moment>,
+        into: &mut Vec<T>,
+        max: usize,
+    ) -> bool {
+        let Some(at) = deadline else { return self.recv_batch(into, max).await };
+        let mut sleep = pin!(rt.sleep_until(at));
+        poll_fn(|cx| match self.poll_batch(cx, into, max) {
+            Poll::Ready(open) => Poll::Ready(open),
+            Poll::Pending => sleep.as_mut().poll(cx).map(|()| true),
+        })
+        .await
+    }
+
+    #[inline]
+    pub fn poll_batch(&self, cx: &mut Context<'_>, into: &mut Vec<T>, max: usize) -> Poll<bool> {
+        // Every push and `close` clear `waiting`: while it is set, nothing has changed.
+        let waiting = self.0.waiting.load(Ordering::Acquire);
+        if !waiting.is_null() && ptr::eq(waiting, cx.waker().data()) {
+            return Poll::Pending;
+        }
+        self.poll_queue(cx, into, max)
+    }
+
+    fn poll_queue(&self, cx: &mut Context<'_>, into: &mut Vec<T>, max: usize) -> Poll<bool> {
+        let mut inner = self.lock();
+        if inner.queue.is_empty() {
+            if inner.closed {
+                return Poll::Ready(false);
+            }
+            match &mut inner.reader {
+                Some(waker) => waker.clone_from(cx.waker()),
+                none => *none = Some(cx.waker().clone()),
+            }
+            // The data of the clone, not of `cx`: no other waker can have it while the clone lives.
+            let reader = inner.reader.as_ref().map_or(ptr::null(), Waker::data);
+            self.0.waiting.store(reader.cast_mut(), Ordering::Release);
+            inner.unbroken = 0;
+            return Poll::Pending;
+        }
+        if inner.unbroken == UNBROKEN_MAX {
+            inner.unbroken = 0;
+            drop(inner);
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        inner.unbroken += 1;
+        // Most batches have one item, for which `drain` does too much.
+        let queue = &mut inner.queue;
+        into.extend((0..max).map_while(|_| queue.pop_front()));
+        Poll::Ready(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::woken::Woken;
+
+    #[test]
+    fn the_waker_of_the_last_poll_is_woken() {
+        let mailbox = Mailbox::bounded(1);
+        let woken = [Arc::<Woken>::default(), Arc::default()];
+        let [one, two] = woken.clone().map(Waker::from);
+        let mut taken = Vec::new();
+        let mut poll = |waker: &Waker| mailbox.poll_batch(&mut Context::from_waker(waker), &mut taken, 1);
+        assert!([&one, &one, &two, &two].into_iter().all(|waker| poll(waker).is_pending()));
+        mailbox.push(7).unwrap();
+        assert_eq!(poll(&two), Poll::Ready(true));
+        assert!(poll(&two).is_pending() && poll(&one).is_pending());
+        mailbox.close();
+        assert_eq!(poll(&one), Poll::Ready(false));
+        assert_eq!(taken, [7]);
+        assert_eq!(woken.map(|woken| woken.0.load(Ordering::Relaxed)), [1, 1]);
+    }
+
+    #[test]
+    fn quiet_items_share_a_doorbell_and_hold_up_no_other_item() {
+        let (mailbox, woken) = (Mailbox::bounded(100), Arc::<Woken>::default());
+        let (waker, wakes) = (Waker::from(woken.clone()), || woken.0.load(Ordering::Relaxed));
+        let take = || {
+            let mut taken = Vec::new();
+            while mailbox.poll_batch(&mut Context::from_waker(&waker), &mut taken, 10).is_ready() {}
+            taken
+        };
+        assert!(take().is_empty());
+        let doorbell = mailbox.push_quietly(1, true).unwrap().unwrap();
+        assert!(mailbox.push_quietly(2, false).unwrap().is_none());
+        assert_eq!(wakes(), 0);
+        mailbox.push_completion(3);
+        assert_eq!((wakes(), take()), (1, vec![1, 2, 3]));
+        doorbell.wake();
+        assert_eq!(wakes(), 1, "nothing is left");
+
+        mailbox.set_patience(1);
+        assert!(mailbox.push_quietly(4, true).unwrap().is_none());
+        assert_eq!(take(), [4], "a timer finds it");
+        assert!(mailbox.push_quietly(5, true).unwrap().is_none());
+        mailbox.push_quietly(6, true).unwrap().unwrap().wake();
+        assert_eq!((wakes(), take()), (2, vec![5, 6]));
+    }
+
+    #[test]
+    fn a_reader_that_always_finds_something_pauses() {
+        let mailbox = Mailbox::bounded(1000);
+        for item in 0..1000 {
+            mailbox.push(item).unwrap();
+        }
+        let mut taken = Vec::new();
+        let mut pauses = 0;
+        {
+            let mut reader = Box::pin(async {
+                while taken.len() < 1000 {
+                    assert!(mailbox.recv_batch(&mut taken, 1).await);
+                }
+            });
+            let mut context = Context::from_waker(Waker::noop());
+            while reader.as_mut().poll(&mut context).is_pending() {
+                pauses += 1;
+            }
+        }
+        assert_eq!(taken, (0..1000).collect::<Vec<_>>());
+        assert!((1000 / 20..1000 / 10).contains(&pauses), "{pauses}");
+    }
+}

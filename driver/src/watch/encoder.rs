@@ -1,0 +1,125 @@
+//! Encodes heavy watch events on a worker thread, once for all streams that wait for them.
+//!
+//! A job starts whether or not its clients read, because a draft holds records and mapped files. The outboxes bound the
+//! number of jobs: a job stops when no reply refers to it.
+use crate::Runtime;
+use bytes::Bytes;
+use detcd_core::{
+    Limits,
+    watch::{Deferred, Draft},
+};
+use std::{
+    mem,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    task::{Context, Poll, Waker},
+};
+
+#[derive(Debug)]
+struct Encoding(Mutex<State>);
+
+#[derive(Debug)]
+enum State {
+    /// The tasks of the streams that wait.
+    Running(Vec<Waker>),
+    /// `None` if the job was dropped.
+    Ended(Option<Bytes>),
+}
+
+impl Encoding {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+}
+
+impl Deferred for Encoding {
+    fn poll_encoded(&self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        match &mut *self.lock() {
+            State::Ended(bytes) => Poll::Ready(bytes.clone()),
+            State::Running(waiting) => {
+                // A search of all wakers would cost the square of the streams; a duplicate costs one poll.
+                if waiting.last().is_none_or(|last| !last.will_wake(cx.waker())) {
+                    waiting.push(cx.waker().clone());
+                }
+                Poll::Pending
+            }
+        }
+    }
+}
+
+/// Publishes the result on drop, so that no stream waits for a job that a stopping runtime has dropped.
+struct Job {
+    encoding: Weak<Encoding>,
+    result: Option<Bytes>,
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let Some(encoding) = self.encoding.upgrade() else { return };
+        let before = mem::replace(&mut *encoding.lock(), State::Ended(self.result.take()));
+        if let State::Running(waiting) = before {
+            waiting.into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl Job {
+    async fn run<R: Runtime>(mut self, rt: R, mut draft: Draft, limits: Limits) {
+        while self.encoding.strong_count() > 0 {
+            self.result = draft.encode_slice(&limits);
+            if self.result.is_some() {
+                return;
+            }
+            rt.yield_now().await;
+        }
+    }
+}
+
+/// Events that `watch_parts` encodes.
+#[derive(Debug)]
+struct Streamed(Draft);
+
+impl Deferred for Streamed {
+    fn poll_encoded(&self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        unreachable!("streamed events have no whole encoding")
+    }
+
+    fn streamed(&self) -> Option<&Draft> {
+        Some(&self.0)
+    }
+}
+
+/// `unread_max`: the budget of unread responses, if there is a memory limit.
+pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits, unread_max: Option<u64>) -> Arc<dyn Deferred> {
+    // The size of more events than a turn visits is only a guess.
+    let (len, size) = draft.extent();
+    if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch_fan_out_changes) {
+        return Arc::new(Streamed(draft));
+    }
+    let encoding = Arc::new(Encoding(Mutex::new(State::Running(Vec::new()))));
+    let job = Job { encoding: Arc::downgrade(&encoding), result: None };
+    rt.spawn_worker("watch-encoder", job.run(rt.clone(), draft, limits));
+    encoding
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::woken::Woken;
+    use std::sync::atomic::Ordering;
+
+    #[test]
+    fn every_waiting_stream_learns_how_a_job_ended() {
+        for result in [Some(Bytes::from_static(b"events")), None] {
+            let encoding = Arc::new(Encoding(Mutex::new(State::Running(Vec::new()))));
+            let woken = [Arc::<Woken>::default(), Arc::default()];
+            let poll =
+                |woken: &Arc<Woken>| encoding.poll_encoded(&mut Context::from_waker(&woken.clone().into()));
+            assert!(woken.iter().all(|woken| poll(woken).is_pending()));
+            drop(Job { encoding: Arc::downgrade(&encoding), result: result.clone() });
+            for woken in &woken {
+                assert_eq!(woken.0.load(Ordering::Relaxed), 1);
+                assert_eq!(poll(woken), Poll::Ready(result.clone()));
+            }
+        }
+    }
+}

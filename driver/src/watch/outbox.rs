@@ -1,0 +1,280 @@
+//! The replies of one watch stream that its client has not read yet. The hub never waits for a client.
+//!
+//! A full outbox rejects event replies; the hub then serves the stream from a view once the outbox has room. Replies
+//! to requests are never rejected; instead, the client cannot send more requests while too many of them are unread.
+use crate::{
+    budget::{Account, Charge},
+    observe::meters::Meters,
+};
+use detcd_core::{
+    ClientError, Limits,
+    watch::{SharedReply, StreamEnd},
+};
+use detcd_proto::etcdserverpb::WatchResponse;
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::{Arc, Mutex, MutexGuard},
+    task::{Context, Poll, Waker},
+};
+
+/// The memory for the ID of each watcher that a reply is for, which counts as unread bytes.
+const ID_BYTES: usize = 8;
+/// An empty queue keeps the memory for this many replies.
+const KEPT_MAX: usize = 16;
+
+#[derive(Clone)]
+pub struct Outbox(Arc<Mutex<Inner>>);
+
+struct Inner {
+    /// `None` without a memory limit.
+    account: Option<Arc<Account>>,
+    meters: Arc<Meters>,
+    queue: VecDeque<Reply>,
+    /// Maximum number of unread event replies.
+    events_max: usize,
+    /// Maximum number of unread replies to requests.
+    control_max: usize,
+    /// The outbox takes no more events once the unread ones have this many bytes.
+    bytes_max: usize,
+    /// The number of queued replies to requests.
+    control: usize,
+    /// The bytes of unread events.
+    bytes: usize,
+    /// The hub waits for room, because an event reply was rejected.
+    refused: bool,
+    end: Option<StreamEnd>,
+    reader: Option<Waker>,
+    /// Wake the client's requests that wait to be sent.
+    writers: Vec<Waker>,
+}
+
+pub enum Reply {
+    /// Events for watchers; a reply without any is a progress notification. Streams share the charge for the same events.
+    Events(SharedReply, Option<Arc<Charge>>),
+    /// The reply to a request.
+    Control(WatchResponse),
+}
+
+impl Reply {
+    /// The number of events, each counted once for each watcher.
+    fn events(&self) -> u64 {
+        match self {
+            Reply::Events(reply, _) => (reply.events.len() * reply.watch_ids.len()) as u64,
+            Reply::Control(_) => 0,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Reply::Events(reply, _) => reply.events.size() + reply.watch_ids.len() * ID_BYTES,
+            Reply::Control(_) => 0,
+        }
+    }
+}
+
+pub enum Next {
+    Reply {
+        reply: Reply,
+        /// The hub was rejected before, and the outbox now has room.
+        room: bool,
+    },
+    End(ClientError),
+}
+
+impl Outbox {
+    pub fn new(
+        events_max: usize,
+        limits: &Limits,
+        meters: Arc<Meters>,
+        account: Option<Arc<Account>>,
+    ) -> Outbox {
+        let outbox = Outbox(Arc::new(Mutex::new(Inner {
+            meters,
+            account: account.clone(),
+            queue: VecDeque::new(),
+            events_max,
+            control_max: limits.watch_unread_answers,
+            bytes_max: limits.watch_unread_bytes,
+            control: 0,
+            bytes: 0,
+            refused: false,
+            end: None,
+            reader: None,
+            writers: Vec::new(),
+        })));
+        if let Some(account) = account {
+            let weak = Arc::downgrade(&outbox.0);
+            account.on_cancel(move || weak.upgrade().into_iter().for_each(|inner| Outbox(inner).cancel()));
+        }
+        outbox
+    }
+
+    /// Drops the unread replies and ends the stream. Its client resumes after the last revision that it has read.
+    fn cancel(&self) {
+        let mut inner = self.lock();
+        let dropped = std::mem::take(&mut inner.queue);
+        inner.meters.events_pending.sub(dropped.iter().map(Reply::events).sum());
+        // No later reply may follow the gap.
+        (inner.bytes, inner.control, inner.end) = (0, 0, Some(StreamEnd(ClientError::Unread)));
+        drop(inner);
+        self.end(StreamEnd(ClientError::Unread));
+    }
+
+    /// True if the stream has something to read, or has ended. The hub then hears when the client has read.
+    pub fn refuse_unless_idle(&self) -> bool {
+        let mut inner = self.lock();
+        let is_busy = !inner.queue.is_empty() || inner.end.is_some();
+        inner.refused |= is_busy;
+        is_busy
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+
+    /// The number of unread replies.
+    pub fn len(&self) -> usize {
+        self.lock().queue.len()
+    }
+
+    /// Queues events, and returns the reader for the caller to wake. Returns the events if the outbox is full.
+    pub fn events(
+        &self,
+        reply: SharedReply,
+        charge: Option<Arc<Charge>>,
+    ) -> Result<Option<Waker>, SharedReply> {
+        let mut inner = self.lock();
+        if inner.is_full() || inner.end.is_some() {
+            return Err(reply);
+        }
+        inner.push(Reply::Events(reply, charge));
+        Ok(inner.reader.take())
+    }
+
+    /// Queues the reply to a request.
+    pub fn control(&self, response: WatchResponse) {
+        let mut inner = self.lock();
+        if inner.end.is_some() {
+            return;
+        }
+        inner.control += 1;
+        inner.push(Reply::Control(response));
+        wake(inner);
+    }
+
+    /// The reader gets the queued replies, then the end.
+    pub fn end(&self, end: StreamEnd) {
+        let mut inner = self.lock();
+        inner.end = Some(end);
+        let writers = std::mem::take(&mut inner.writers);
+        wake(inner);
+        writers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Waits until the client may send another request.
+    pub async fn wait_for_room(&self) {
+        poll_fn(|cx| {
+            let mut inner = self.lock();
+            if inner.control < inner.control_max || inner.end.is_some() {
+                return Poll::Ready(());
+            }
+            if !inner.writers.iter().any(|writer| writer.will_wake(cx.waker())) {
+                inner.writers.push(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Next> {
+        let mut inner = self.lock();
+        if let Some(account) = &inner.account {
+            // The reply that leaves now counts until the next call.
+            account.set_queued(inner.bytes as u64);
+            account.note_progress();
+        }
+        let Some(reply) = inner.queue.pop_front() else {
+            if let Some(StreamEnd(why)) = inner.end.clone() {
+                return Poll::Ready(Next::End(why));
+            }
+            if inner.queue.capacity() > KEPT_MAX {
+                inner.queue = VecDeque::new();
+            }
+            match &mut inner.reader {
+                Some(waker) => waker.clone_from(cx.waker()),
+                none => *none = Some(cx.waker().clone()),
+            }
+            return Poll::Pending;
+        };
+        let events = reply.events();
+        inner.meters.events_pending.sub(events);
+        inner.meters.events.add(events);
+        inner.bytes -= reply.bytes();
+        let is_control = matches!(reply, Reply::Control(_));
+        inner.control -= usize::from(is_control);
+        let is_half_read = inner.queue.len() <= inner.events_max / 2 && inner.bytes <= inner.bytes_max / 2;
+        let room = inner.refused && is_half_read;
+        inner.refused &= !room;
+        let writers = if is_control { std::mem::take(&mut inner.writers) } else { Vec::new() };
+        drop(inner);
+        writers.into_iter().for_each(Waker::wake);
+        Poll::Ready(Next::Reply { reply, room })
+    }
+}
+
+impl Inner {
+    /// Notes that the hub waits for room if the outbox takes no more events.
+    fn is_full(&mut self) -> bool {
+        let is_full = self.queue.len() >= self.events_max + self.control || self.bytes >= self.bytes_max;
+        self.refused |= is_full;
+        is_full
+    }
+
+    fn push(&mut self, reply: Reply) {
+        self.meters.events_pending.add(reply.events());
+        self.bytes += reply.bytes();
+        if let Some(account) = &self.account {
+            account.set_queued(self.bytes as u64);
+        }
+        self.queue.push_back(reply);
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.meters.events_pending.sub(self.queue.iter().map(Reply::events).sum());
+    }
+}
+
+fn wake(mut inner: MutexGuard<'_, Inner>) {
+    let reader = inner.reader.take();
+    drop(inner);
+    if let Some(reader) = reader {
+        reader.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::woken::Woken;
+    use std::{pin::pin, sync::atomic::Ordering};
+
+    #[test]
+    fn all_requests_that_wait_for_room_are_woken() {
+        let limits = Limits { watch_unread_answers: 1, ..Limits::default() };
+        let outbox = Outbox::new(1, &limits, Arc::default(), None);
+        outbox.control(WatchResponse::default());
+        let woken = [Arc::<Woken>::default(), Arc::default()];
+        let (mut one, mut two) = (pin!(outbox.wait_for_room()), pin!(outbox.wait_for_room()));
+        for (waiting, woken) in [one.as_mut(), two.as_mut()].into_iter().zip(&woken) {
+            let waker = Waker::from(woken.clone());
+            assert!(waiting.poll(&mut Context::from_waker(&waker)).is_pending());
+        }
+        assert!(outbox.poll_next(&mut Context::from_waker(Waker::noop())).is_ready());
+        assert_eq!(woken.map(|woken| woken.0.load(Ordering::Relaxed)), [1, 1]);
+        assert!(one.poll(&mut Context::from_waker(Waker::noop())).is_ready());
+        assert!(two.poll(&mut Context::from_waker(Waker::noop())).is_ready());
+    }
+}

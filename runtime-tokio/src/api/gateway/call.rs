@@ -1,0 +1,136 @@
+//! In-process calls of the gRPC services, as frames without a connection. Checks, limits and counts apply as on the
+//! network.
+use crate::{
+    api::grpc::Services,
+    observe::GatewayClient,
+    protocol::{descriptors, frames::HEAD},
+};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http::{HeaderMap, HeaderValue, Request, Version, header};
+use hyper::body::Body as _;
+use prost_reflect::MethodDescriptor;
+use std::{
+    error::Error,
+    future::poll_fn,
+    net::IpAddr,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+use tokio::time::Instant;
+use tonic::{Code, Status, body::Body};
+
+/// One uncompressed message with its header.
+pub fn frame(message: &[u8]) -> Bytes {
+    let mut frame = BytesMut::with_capacity(HEAD + message.len());
+    frame.put_u8(0);
+    // The gateway limits requests far below 4 GiB.
+    frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+    frame.put_slice(message);
+    frame.freeze()
+}
+
+/// Starts a call; `body` has its framed requests. `caller`: the client's address.
+pub async fn call<B>(
+    services: &Services,
+    caller: Option<IpAddr>,
+    method: &MethodDescriptor,
+    metadata: HeaderMap,
+    body: B,
+    deadline: Option<Instant>,
+) -> Result<Replies, Status>
+where
+    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    let mut request = Request::new(body);
+    *request.method_mut() = http::Method::POST;
+    *request.version_mut() = Version::HTTP_2;
+    *request.uri_mut() =
+        descriptors::path(method).parse().expect("names of services and methods are plain ASCII");
+    *request.headers_mut() = metadata;
+    request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+    if let Some(caller) = caller {
+        request.extensions_mut().insert(GatewayClient(caller));
+    }
+    let (head, body) = services.call_until(deadline, None, request).await.into_parts();
+    refused(&head.headers)?;
+    Ok(Replies { body, data: Bytes::new(), head: Vec::new(), missing: 0, ended: false })
+}
+
+/// Returns the error status in headers or trailers, if any.
+fn refused(headers: &HeaderMap) -> Result<(), Status> {
+    match Status::from_header_map(headers) {
+        Some(status) if status.code() != Code::Ok => Err(status),
+        _ => Ok(()),
+    }
+}
+
+/// The next bytes of an encoded message.
+pub struct Part {
+    pub bytes: Bytes,
+    /// The bytes of the message that follow.
+    pub missing: usize,
+}
+
+const PART_BYTES: usize = 64 << 10;
+
+/// The responses, still encoded.
+pub struct Replies {
+    body: Body,
+    /// The rest of the current chunk.
+    data: Bytes,
+    /// The received header of the current message. `missing` counts once the header is complete.
+    head: Vec<u8>,
+    missing: usize,
+    ended: bool,
+}
+
+impl Replies {
+    /// The next part; `None` after a successful end. An error is the last item.
+    pub async fn next(&mut self) -> Option<Result<Part, Status>> {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        let next = self.poll_more(context);
+        self.ended = matches!(next, Poll::Ready(None | Some(Err(_))));
+        next
+    }
+
+    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
+        loop {
+            if let Some(part) = self.take_part() {
+                return Poll::Ready(Some(Ok(part)));
+            }
+            let frame = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+                None => return Poll::Ready(None),
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                Some(Ok(frame)) => frame,
+            };
+            if let Some(trailers) = frame.trailers_ref() {
+                return Poll::Ready(refused(trailers).err().map(Err));
+            }
+            if let Ok(data) = frame.into_data() {
+                self.data = data;
+            }
+        }
+    }
+
+    /// The services do not compress in-process calls, so the flag byte is zero.
+    fn take_part(&mut self) -> Option<Part> {
+        if self.head.len() < HEAD {
+            self.head.extend(self.data.split_to(self.data.len().min(HEAD - self.head.len())));
+            self.missing = self.head.get(1..HEAD)?.get_u32() as usize;
+        }
+        let bytes = self.data.split_to(self.data.len().min(self.missing).min(PART_BYTES));
+        self.missing -= bytes.len();
+        if self.missing == 0 {
+            self.head.clear();
+        }
+        (self.missing == 0 || !bytes.is_empty()).then_some(Part { bytes, missing: self.missing })
+    }
+}

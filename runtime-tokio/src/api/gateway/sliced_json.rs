@@ -1,0 +1,174 @@
+//! Converts responses to JSON while they arrive, field by field, so that a large response never is in memory as a whole.
+use super::{
+    call::{Part, Replies},
+    json,
+};
+use crate::process::workers;
+use bytes::{Buf as _, BytesMut};
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost_reflect::{Kind, MessageDescriptor};
+use tonic::Status;
+
+/// Messages up to this length are converted in one piece, on the serving thread.
+const SLICE_BYTES: usize = 16 * 1024;
+
+/// The next bytes of a response as JSON. They end between two values.
+pub struct Slice {
+    pub json: Vec<u8>,
+    pub is_last: bool,
+}
+
+/// An error is the last item.
+pub type Slices = BoxStream<'static, Result<Slice, Status>>;
+
+pub fn convert(message: MessageDescriptor, replies: Replies) -> Slices {
+    let next = |(mut replies, mut writer): (Replies, Writer)| async move {
+        let Some(part) = replies.next().await.transpose()? else { return Ok(None) };
+        let (is_last, is_short) = (part.missing == 0, writer.wire.len() + part.bytes.len() < SLICE_BYTES);
+        let conversion = async move { (writer.write(&part), writer) };
+        let (json, writer) = if is_short { conversion.await } else { workers::run(conversion).await };
+        Ok(Some((Slice { json: json.map_err(Status::internal)?, is_last }, (replies, writer))))
+    };
+    stream::try_unfold((replies, Writer::new(message)), next).boxed()
+}
+
+struct Writer {
+    message: MessageDescriptor,
+    /// The bytes that have arrived and are not converted.
+    wire: BytesMut,
+    /// The large messages that have begun, the innermost last.
+    open: Vec<Open>,
+}
+
+struct Open {
+    message: MessageDescriptor,
+    missing: usize,
+    /// The number of its last field, and whether that is a list.
+    last: Option<(u32, bool)>,
+}
+
+impl Writer {
+    fn new(message: MessageDescriptor) -> Writer {
+        Writer { message, wire: BytesMut::new(), open: Vec::new() }
+    }
+
+    fn write(&mut self, part: &Part) -> Result<Vec<u8>, String> {
+        self.wire.extend_from_slice(&part.bytes);
+        let mut json = Vec::new();
+        if self.open.is_empty() {
+            let missing = self.wire.len() + part.missing;
+            if missing <= SLICE_BYTES {
+                return if part.missing > 0 {
+                    Ok(json)
+                } else {
+                    json::from_wire(&self.message, self.wire.split().freeze())
+                };
+            }
+            self.open.push(Open { message: self.message.clone(), missing, last: None });
+        }
+        while self.write_field(&mut json)? {}
+        if part.missing == 0 {
+            // An idle watch keeps no buffer.
+            self.wire = BytesMut::new();
+        }
+        Ok(json)
+    }
+
+    /// False if more bytes are needed. Relies on what the member's encoders do: the entries of a list follow each other.
+    fn write_field(&mut self, json: &mut Vec<u8>) -> Result<bool, String> {
+        let Some(open) = self.open.last_mut() else { return Ok(false) };
+        let end_of_list = open.last.is_some_and(|(_, is_list)| is_list).then_some(b']');
+        if open.missing == 0 {
+            json.extend(end_of_list.into_iter().chain([b'}']));
+            return Ok(self.open.pop().is_some());
+        }
+        let Some((number, head, len)) = first_field(&self.wire) else { return Ok(false) };
+        let field = open.message.get_field(number).ok_or("the response has an unknown field")?;
+        let inner = if let Kind::Message(inner) = field.kind() { Some(inner) } else { None };
+        let is_large = inner.is_some() && len > SLICE_BYTES;
+        if !is_large && self.wire.len() < head + len {
+            return Ok(false);
+        }
+        open.missing -= head + len;
+        let name = format!("\"{}\":{}", field.name(), if field.is_list() { "[" } else { "" });
+        match open.last.replace((number, field.is_list())) {
+            Some((last, _)) if last == number => json.push(b','),
+            last => {
+                json.extend(end_of_list.into_iter().chain([last.map_or(b'{', |_| b',')]).chain(name.bytes()))
+            }
+        }
+        let Some(message) = inner else {
+            let object = json::from_wire(&open.message, self.wire.split_to(head + len).freeze())?;
+            let value = object.get(1 + name.len()..object.len() - 1 - usize::from(field.is_list()));
+            json.extend(value.ok_or("the response has a field with its default")?);
+            return Ok(true);
+        };
+        self.wire.advance(head);
+        if is_large {
+            self.open.push(Open { message, missing: len, last: None });
+        } else {
+            json.extend(json::from_wire(&message, self.wire.split_to(len).freeze())?);
+        }
+        Ok(true)
+    }
+}
+
+/// The number of the first field, the bytes before its content, and the length of that. A number has no content.
+fn first_field(wire: &[u8]) -> Option<(u32, usize, usize)> {
+    let mut rest = wire;
+    let (number, kind) = decode_key(&mut rest).ok()?;
+    let len = match kind {
+        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        _ => skip_field(kind, number, &mut rest, DecodeContext::default()).ok().map(|()| 0)?,
+    };
+    Some((number, wire.len() - rest.len(), len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::descriptors;
+    use detcd_proto::{
+        Message as _,
+        etcdserverpb::{
+            LeaseTimeToLiveResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
+            response_op::Response,
+        },
+        mvccpb::KeyValue,
+    };
+
+    #[test]
+    fn the_json_equals_that_of_one_piece() {
+        let pair =
+            |len| KeyValue { key: "k".into(), value: vec![7; len].into(), lease: -1, ..Default::default() };
+        let header = Some(ResponseHeader::default());
+        let kvs = (0..200).chain([2 * SLICE_BYTES, 0]).map(pair).collect();
+        let range = RangeResponse { header, kvs, more: true, count: 9 };
+        let op = |response| ResponseOp { response: Some(response) };
+        let responses =
+            vec![op(Response::ResponseRange(range.clone())), op(Response::ResponsePut(Default::default()))];
+        let mut txn = TxnResponse { header, succeeded: true, responses };
+        txn.responses.push(op(Response::ResponseTxn(txn.clone())));
+        let lease =
+            LeaseTimeToLiveResponse { id: 1, keys: vec!["key".into(); SLICE_BYTES], ..Default::default() };
+        for (service, method, wire) in [
+            ("etcdserverpb.KV", "Range", range.encode_to_vec()),
+            ("etcdserverpb.KV", "Range", Vec::new()),
+            ("etcdserverpb.KV", "Txn", txn.encode_to_vec()),
+            ("etcdserverpb.Lease", "LeaseTimeToLive", lease.encode_to_vec()),
+        ] {
+            let output = descriptors::method(service, method).unwrap().output();
+            let expected = json::from_wire(&output, wire.clone().into()).unwrap();
+            let mut writer = Writer::new(output);
+            for len in [1, 1000, usize::MAX] {
+                let (mut rest, mut json) = (bytes::Bytes::from(wire.clone()), Vec::new());
+                while !rest.is_empty() || json.is_empty() {
+                    let bytes = rest.split_to(len.min(rest.len()));
+                    json.extend(writer.write(&Part { bytes, missing: rest.len() }).unwrap());
+                }
+                assert!(json == expected, "{method} in parts of {len}");
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Serves a call with tonic's codec and compression: [`unary`], [`server_streaming`] and [`streaming`]. [`Front`] gives a
+//! process without a member, such as a proxy, the checks, limits, deadlines and metrics of a member.
+use super::{
+    deadline, head,
+    limit::{self, LimitedBody},
+    measure::Calls,
+};
+use crate::protocol::{codec::Codec, frames::FrameScanner};
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use hyper::body::Frame;
+use prost::Message;
+use std::{
+    error::Error as _,
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tonic::{
+    Request, Status,
+    body::Body,
+    codec::{CompressionEncoding, Streaming},
+    codegen::{Service, tokio_stream::Stream},
+    server::Grpc,
+};
+
+pub struct Front {
+    calls: Arc<Calls>,
+    /// Maximum size of a request, in bytes.
+    request_bytes_max: usize,
+}
+
+impl Front {
+    pub fn new(request_bytes_max: usize) -> Front {
+        Front { calls: Arc::new(Calls::new(false)), request_bytes_max }
+    }
+
+    pub fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    /// Serves a call from the network, within the client's deadline.
+    pub async fn serve<F>(
+        &self,
+        request: http::Request<Body>,
+        answer: impl FnOnce(http::Request<Body>) -> F,
+    ) -> Response<Body>
+    where
+        F: Future<Output = Response<Body>>,
+    {
+        let deadline = match head::check(request.method(), request.headers()) {
+            Ok(deadline) => deadline,
+            Err(why) => return head::rejected(why),
+        };
+        let call = self.calls.begin(request.uri().path(), None);
+        let is_stream = call.as_ref().is_none_or(super::measure::Call::is_stream);
+        let max = self.request_bytes_max;
+        let mut request = request.map(|body| Body::new(LimitedBody::new(body, max, call.clone())));
+        request.extensions_mut().insert(BytesMax(max));
+        let answer = async { Ok(answer(request).await) };
+        let response = match deadline::limit(deadline, answer).await {
+            Ok(response) if is_stream => deadline::limit_stream(deadline, response),
+            Ok(response) => response,
+            Err(status) => status.into_http(),
+        };
+        match call {
+            Some(call) => call.watch(response),
+            None => response,
+        }
+    }
+}
+
+/// Maximum size of a request after decompression, in bytes.
+#[derive(Clone, Copy)]
+struct BytesMax(usize);
+
+/// A request, and the maximum size of its messages after decompression.
+pub struct BoundedRequest {
+    pub(super) request: http::Request<Body>,
+    pub(super) bytes_max: usize,
+}
+
+/// For a request that has passed [`Front::serve`].
+impl From<http::Request<Body>> for BoundedRequest {
+    fn from(request: http::Request<Body>) -> BoundedRequest {
+        let BytesMax(bytes_max) = *request.extensions().get().expect("`Front::serve` adds it");
+        BoundedRequest { request, bytes_max }
+    }
+}
+
+/// An asynchronous function as tonic calls it.
+struct Handler<F>(F);
+
+impl<F, Fut, Q, A> Service<Request<Q>> for Handler<F>
+where
+    F: FnMut(Request<Q>) -> Fut,
+    Fut: Future<Output = Result<tonic::Response<A>, Status>>,
+{
+    type Response = tonic::Response<A>;
+    type Error = Status;
+    type Future = Fut;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Q>) -> Fut {
+        self.0(request)
+    }
+}
+
+/// Compresses only for clients that compress: many accept gzip without wanting its cost.
+fn server<Q, A>(BoundedRequest { request, bytes_max }: &BoundedRequest) -> Grpc<Codec<A, Q>>
+where
+    Q: Message + Default + Send + 'static,
+    A: Message + Send + 'static,
+{
+    let server = Grpc::new(Codec::default())
+        .max_decoding_message_size(*bytes_max)
+        .accept_compressed(CompressionEncoding::Gzip);
+    match request.headers().get("grpc-encoding") {
+        Some(encoding) if encoding == "gzip" => server.send_compressed(CompressionEncoding::Gzip),
+        _ => server,
+    }
+}
+
+/// Serves a call with one request and one response.
+pub async fn unary<Q, A, F>(
+    request: impl Into<BoundedRequest>,
+    handler: impl FnMut(Request<Q>) -> F,
+) -> Response<Body>
+where
+    Q: Message + Default + Send + 'static,
+    A: Message + Send + Sync + 'static,
+    F: Future<Output = Result<tonic::Response<A>, Status>>,
+{
+    let bounded = request.into();
+    server::<Q, A>(&bounded).unary(Handler(handler), bounded.request).await
+}
+
+/// Serves a call with one request and a stream of responses.
+pub async fn server_streaming<Q, A, S, F>(
+    request: impl Into<BoundedRequest>,
+    handler: impl FnMut(Request<Q>) -> F,
+) -> Response<Body>
+where
+    Q: Message + Default + Send + 'static,
+    A: Message + Send + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+    F: Future<Output = Result<tonic::Response<S>, Status>>,
+{
+    let bounded = request.into();
+    server::<Q, A>(&bounded).server_streaming(Handler(handler), bounded.request).await
+}
+
+/// Serves a call with streams in both directions.
+pub async fn streaming<Q, A, S, F>(
+    request: impl Into<BoundedRequest>,
+    handler: impl FnMut(Request<Streaming<Q>>) -> F + Send,
+) -> Response<Body>
+where
+    Q: Message + Default + Send + 'static,
+    A: Message + Send + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+    F: Future<Output = Result<tonic::Response<S>, Status>>,
+{
+    let bounded = request.into();
+    server::<Q, A>(&bounded).streaming(Handler(handler), bounded.request).await
+}
+
+/// The response of another server, passed on unread. An error on the way becomes the call's status, and so does a message
+/// longer than `bytes_max`.
+pub fn relayed(response: Response<Body>, bytes_max: usize) -> Response<Body> {
+    response.map(|body| Body::new(Relayed { body, bytes_max, scan: FrameScanner::default(), is_over: false }))
+}
+
+struct Relayed {
+    body: Body,
+    bytes_max: usize,
+    scan: FrameScanner,
+    is_over: bool,
+}
+
+impl hyper::body::Body for Relayed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let this = &mut *self;
+        if this.is_over {
+            return Poll::Ready(None);
+        }
+        let why = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
+            None => return Poll::Ready(None),
+            // Only errors of this process have a source.
+            Some(Err(why)) if why.source().is_some() => {
+                Status::unavailable(format!("error reading from server: {}", why.message()))
+            }
+            Some(Err(why)) => why,
+            Some(Ok(frame)) => {
+                let length = frame.data_ref().and_then(|data| this.scan.longer_than(this.bytes_max, data));
+                let Some(length) = length else { return Poll::Ready(Some(Ok(frame))) };
+                limit::too_large(length, this.bytes_max)
+            }
+        };
+        this.is_over = true;
+        this.body = Body::empty();
+        let mut trailers = HeaderMap::new();
+        Poll::Ready(Some(why.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.is_over || self.body.is_end_stream()
+    }
+}

@@ -1,0 +1,64 @@
+//! The ranges of the KV service.
+use super::{
+    Api,
+    admitted::{Admitted, Answer, node},
+    encoded, status,
+    stream::{ReplySender, ReplyStream, stream_from},
+    unread::Holds,
+};
+use crate::{
+    Tokio,
+    process::workers,
+    protocol::frames::{self, PIECE_BYTES},
+};
+use detcd_driver::Node;
+use detcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
+use tonic::{Request, Status};
+
+/// Chunks of a range that are read ahead of the client.
+const CHUNKS_AHEAD_MAX: usize = 1;
+
+/// Like [`Admitted::direct`], but the core encodes a range of several keys while it reads them.
+#[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
+pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Status>> + Send {
+    async move {
+        let Some(request) = call.take_message::<RangeRequest>() else {
+            return call.unary(node!(range)).await;
+        };
+        let (node, request) = split(call.into_api(), request);
+        if request.range_end.is_empty() {
+            return frames::frame(&node.range(request).await.map_err(status)?).map(Answer::Message);
+        }
+        let answer = node.range_encoded(request).await.map_err(status)?;
+        let held = answer.held_len();
+        let mut response = encoded::response(encoded::range(node, answer)?);
+        if held > PIECE_BYTES {
+            response.extensions_mut().insert(Holds::Bytes(held));
+        }
+        Ok(Answer::Response(response))
+    }
+}
+
+/// A function of its own, so that the future has no room for the metadata.
+fn split(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
+    (api.node_for(&request), request.into_inner())
+}
+
+pub async fn range_stream(
+    api: &Api,
+    request: Request<RangeRequest>,
+) -> Result<ReplyStream<RangeStreamResponse>, Status> {
+    let interrupted = api.interrupted(&request);
+    let mut pieces = api.node_for(&request).range_stream(request.into_inner()).await.map_err(status)?;
+    // On a worker, which also frees the rest of a sorted range if the client leaves.
+    let feed = |sender: ReplySender<_>| {
+        workers::run(async move {
+            while let Some(piece) = pieces.next_piece().await.map_err(status).transpose() {
+                let has_failed = piece.is_err();
+                sender.send(piece).await.ok().filter(|()| !has_failed)?;
+            }
+            None
+        })
+    };
+    Ok(stream_from(CHUNKS_AHEAD_MAX, feed, interrupted))
+}

@@ -1,0 +1,79 @@
+//! Encodes unary responses. A large response is encoded and freed on a worker.
+use crate::{
+    process::workers,
+    protocol::frames::{self, HEAD},
+};
+use bytes::Bytes;
+use detcd_proto::etcdserverpb::{
+    DeleteRangeResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse, RangeResponse, TxnResponse,
+    response_op::Response,
+};
+use futures_util::future::{Either, ready};
+use prost::Message;
+use std::any::Any;
+use tonic::Status;
+
+/// With more list entries than this, even computing the length of a response is left to a worker.
+const INLINE_ENTRIES_MAX: usize = 1024;
+/// Copying more bytes than this takes longer than the two thread switches.
+const INLINE_BYTES_MAX: usize = 1 << 20;
+
+/// Like [`frames::frame`].
+pub fn frame(message: impl Message + 'static) -> impl Future<Output = Result<Bytes, Status>> + Send {
+    let len = (entries(&message) <= INLINE_ENTRIES_MAX).then(|| message.encoded_len());
+    match len.filter(|len| *len <= INLINE_BYTES_MAX) {
+        Some(len) => Either::Left(ready(encode(&message, len).map(Bytes::from))),
+        None => Either::Right(Box::pin(workers::work_on(usize::MAX, move || {
+            encode(&message, message.encoded_len()).map(workers::share)
+        }))),
+    }
+}
+
+fn encode(message: &impl Message, len: usize) -> Result<Vec<u8>, Status> {
+    let mut frame = Vec::with_capacity(HEAD + len);
+    frame.resize(HEAD, 0);
+    frames::set_head(&mut frame, 0, len)?;
+    message.encode_raw(&mut frame);
+    Ok(frame)
+}
+
+/// The entries of the lists that grow with the keyspace or the leases. The type tests are resolved at compile time.
+#[inline]
+fn entries<M: Any>(message: &M) -> usize {
+    let message: &dyn Any = message;
+    None.or(message.downcast_ref().map(|range: &RangeResponse| range.kvs.len()))
+        .or(message.downcast_ref().map(|delete: &DeleteRangeResponse| delete.prev_kvs.len()))
+        .or(message.downcast_ref().map(entries_of_txn))
+        .or(message.downcast_ref().map(|list: &LeaseLeasesResponse| list.leases.len()))
+        .or(message.downcast_ref().map(|lease: &LeaseTimeToLiveResponse| lease.keys.len()))
+        .unwrap_or(0)
+}
+
+fn entries_of_txn(txn: &TxnResponse) -> usize {
+    let of_operation = |response: &Response| match response {
+        Response::ResponseRange(range) => entries(range),
+        Response::ResponseDeleteRange(delete) => entries(delete),
+        Response::ResponseTxn(nested) => entries_of_txn(nested),
+        Response::ResponsePut(_) => 1,
+    };
+    txn.responses.iter().filter_map(|op| op.response.as_ref()).map(of_operation).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_proto::{etcdserverpb::ResponseOp, mvccpb::KeyValue};
+    use futures_util::FutureExt as _;
+
+    #[tokio::test]
+    async fn small_and_large_responses_have_the_usual_encoding() {
+        for (pairs, value) in [(0, 0), (3, 10), (INLINE_ENTRIES_MAX + 1, 1), (5, INLINE_BYTES_MAX)] {
+            let kvs = vec![KeyValue { value: vec![7; value].into(), ..KeyValue::default() }; pairs];
+            let response = Some(Response::ResponseRange(RangeResponse { kvs, ..RangeResponse::default() }));
+            let txn = TxnResponse { responses: vec![ResponseOp { response }], ..TxnResponse::default() };
+            assert_eq!(entries(&txn), pairs);
+            assert!(pairs > 3 || frame(txn.clone()).now_or_never().is_some(), "it needs no worker");
+            assert!(frames::frame(&txn).unwrap() == frame(txn).await.unwrap());
+        }
+    }
+}

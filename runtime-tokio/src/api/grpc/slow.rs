@@ -1,0 +1,215 @@
+//! Logs slow unary calls, as etcd does; with log level debug, all of them.
+use crate::{
+    process::{clock, steps::Steps},
+    protocol::frames::{HEAD, first_field},
+};
+use bytes::Bytes;
+use detcd_proto::{
+    Message as _,
+    etcdserverpb::{RequestOp, TxnRequest, request_op::Request},
+};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+use tonic::Code;
+
+/// Maximum number of bytes of a request that are kept for the log.
+const KEPT_MAX: usize = 1024;
+/// The entries of each list that the summary of a large transaction shows.
+const SHOWN_MAX: usize = 2;
+
+/// A call that the log shows when its response has ended.
+#[derive(Debug)]
+pub struct LoggedCall {
+    remote: Option<SocketAddr>,
+    begun: Instant,
+    /// The time at which the handler was done.
+    served: Instant,
+    steps: Steps,
+    is_slow: bool,
+}
+
+impl LoggedCall {
+    /// `None` if the log does not show the call.
+    pub fn new(
+        remote: Option<SocketAddr>,
+        (begun, served): (Instant, Instant),
+        steps: Steps,
+        slow_after: Duration,
+    ) -> Option<LoggedCall> {
+        let is_slow = served.saturating_duration_since(begun) > slow_after;
+        let logged = LoggedCall { remote, begun, served, steps, is_slow };
+        (is_slow || tracing::enabled!(tracing::Level::DEBUG)).then_some(logged)
+    }
+
+    /// Writes the line. `request`: its frame, or the result of [`beginning`]; `input`: its type, if the log may show it.
+    pub fn log(
+        &self,
+        path: &str,
+        request: &Bytes,
+        input: Option<&MessageDescriptor>,
+        sent_bytes: u64,
+        code: Code,
+    ) {
+        let since_begun = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let start = clock::rfc3339(clock::wall_nanos().saturating_sub(since_begun), 6);
+        // Steps are written as in etcd's traces.
+        let step = |name: &str, took: Duration| format!("'{name}' (duration: {took:?})");
+        let mut steps: Vec<_> =
+            self.steps.timed(self.begun).map(|timed| step(timed.name, timed.took())).collect();
+        steps.push(step("encoded", self.served.elapsed()));
+        let remote = self.remote.map_or_else(|| "No remote client info.".to_string(), |at| at.to_string());
+        let length = request.get(1..HEAD).and_then(|length| length.try_into().ok()).map(u32::from_be_bytes);
+        let content = input.map_or_else(String::new, |input| content(request, input));
+        macro_rules! log {
+            ($level:ident) => {
+                tracing::$level!(
+                    "start time" = start,
+                    "time spent" = ?self.served.saturating_duration_since(self.begun),
+                    remote,
+                    "response type" = path,
+                    "request size" = length.unwrap_or(0),
+                    "response size" = sent_bytes,
+                    "request content" = content,
+                    ?steps,
+                    "records visited" = self.steps.visited,
+                    "response code" = ?code,
+                    "request stats"
+                )
+            };
+        }
+        if self.is_slow { log!(warn) } else { log!(debug) }
+    }
+}
+
+/// The first bytes of a request, shared with it.
+pub fn beginning(data: &Bytes) -> Bytes {
+    data.slice(..data.len().min(KEPT_MAX))
+}
+
+/// The request as text without values, which can be secret or large.
+fn content(request: &Bytes, input: &MessageDescriptor) -> String {
+    let Some((&[0, ..], message)) = request.split_at_checked(HEAD) else { return String::new() };
+    if request.len() > KEPT_MAX && input.name() == "TxnRequest" {
+        return TxnRequest::decode(request.slice(HEAD..)).map_or_else(|_| String::new(), |txn| summary(&txn));
+    }
+    match DynamicMessage::decode(input.clone(), message).ok().filter(|_| request.len() <= KEPT_MAX) {
+        Some(mut message) => {
+            redact(&mut message);
+            message.to_text_format()
+        }
+        // The request is long or was cut. Its first field is the key.
+        None => first_field(message).map_or_else(String::new, |key| interval(key, &[])),
+    }
+}
+
+/// The length and the first entries of each list of a transaction. Ranges and deletes of intervals go first: only they can
+/// cost more than their size.
+fn summary(txn: &TxnRequest) -> String {
+    let list = |name: &str, len: usize, shown: &mut dyn Iterator<Item = String>| {
+        format!("{name}({len}):[{}]", shown.take(SHOWN_MAX).collect::<Vec<_>>().join(", "))
+    };
+    let branch = |name, ops: &[RequestOp]| {
+        let (wide, narrow): (Vec<_>, Vec<_>) =
+            ops.iter().filter_map(|op| op.request.as_ref()).partition(|op| match op {
+                Request::RequestRange(range) => !range.range_end.is_empty(),
+                Request::RequestDeleteRange(delete) => !delete.range_end.is_empty(),
+                Request::RequestPut(_) | Request::RequestTxn(_) => false,
+            });
+        list(name, ops.len(), &mut wide.into_iter().chain(narrow).map(operation))
+    };
+    let mut compares = txn.compare.iter().map(|guard| interval(&guard.key, &guard.range_end));
+    let compares = list("compare", txn.compare.len(), &mut compares);
+    format!("{compares} {} {}", branch("success", &txn.success), branch("failure", &txn.failure))
+}
+
+fn operation(op: &Request) -> String {
+    match op {
+        Request::RequestRange(range) => format!(
+            "range {} limit:{} revision:{} sort_order:{} sort_target:{}",
+            interval(&range.key, &range.range_end),
+            range.limit,
+            range.revision,
+            range.sort_order().as_str_name(),
+            range.sort_target().as_str_name()
+        ),
+        Request::RequestPut(put) => format!("put {} value_size:{}", interval(&put.key, &[]), put.value.len()),
+        Request::RequestDeleteRange(delete) => {
+            format!("delete {} prev_kv:{}", interval(&delete.key, &delete.range_end), delete.prev_kv)
+        }
+        Request::RequestTxn(txn) => format!("txn of {} operations", txn.success.len() + txn.failure.len()),
+    }
+}
+
+fn interval(key: &[u8], range_end: &[u8]) -> String {
+    let text = |bytes: &[u8]| bytes[..bytes.len().min(KEPT_MAX)].escape_ascii().to_string();
+    match range_end {
+        [] => format!("key:\"{}\"", text(key)),
+        _ => format!("key:\"{}\" range_end:\"{}\"", text(key), text(range_end)),
+    }
+}
+
+fn redact(message: &mut DynamicMessage) {
+    let fields: Vec<_> = message.descriptor().fields().filter(|field| message.has_field(field)).collect();
+    for field in fields {
+        match field.kind() {
+            Kind::Bytes if field.name() == "value" => message.clear_field(&field),
+            Kind::Message(_) => match message.get_field_mut(&field) {
+                Value::Message(inner) => redact(inner),
+                Value::List(items) => items.iter_mut().for_each(|item| {
+                    if let Value::Message(inner) = item {
+                        redact(inner);
+                    }
+                }),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::descriptors;
+    use detcd_proto::{
+        Message,
+        etcdserverpb::{PutRequest, RangeRequest},
+    };
+
+    fn shown(method: &str, request: &impl Message) -> String {
+        let message = request.encode_to_vec();
+        let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+        content(&frame.into(), &descriptors::method("etcdserverpb.KV", method).unwrap().input())
+    }
+
+    #[test]
+    fn a_logged_request_has_keys_and_no_values() {
+        let put = |value: &'static [u8]| PutRequest {
+            key: Bytes::from_static(b"name\n"),
+            value: Bytes::from_static(value),
+            ..Default::default()
+        };
+        assert_eq!(shown("Put", &put(b"secret")), "key:\"name\\n\"");
+        assert_eq!(shown("Put", &put(&[b'x'; 2000])), "key:\"name\\n\"");
+        let success = vec![RequestOp { request: Some(Request::RequestPut(put(b"secret"))) }];
+        let text = shown("Txn", &TxnRequest { success, ..Default::default() });
+        assert!(text.contains("name") && !text.contains("secret"), "{text}");
+    }
+
+    #[test]
+    fn a_large_transaction_is_summarized() {
+        let put = PutRequest { key: "p".into(), value: vec![b's'; 2000].into(), ..Default::default() };
+        let range =
+            RangeRequest { key: "a".into(), range_end: "b".into(), sort_order: 2, ..Default::default() };
+        let ops = [Request::RequestPut(put.clone()), Request::RequestPut(put), Request::RequestRange(range)];
+        let success = ops.map(|op| RequestOp { request: Some(op) }).into();
+        assert_eq!(
+            shown("Txn", &TxnRequest { success, ..Default::default() }),
+            "compare(0):[] success(3):[range key:\"a\" range_end:\"b\" limit:0 revision:0 sort_order:DESCEND \
+             sort_target:KEY, put key:\"p\" value_size:2000] failure(0):[]"
+        );
+    }
+}

@@ -1,0 +1,117 @@
+//! Shared by streaming calls: a response stream fed by a task, and the conditions that end it early.
+use super::{Api, admission, status};
+use crate::Tokio;
+use detcd_core::ClientError;
+use detcd_driver::Node;
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::{sync::mpsc, time::sleep};
+use tonic::{Request, Status, codegen::tokio_stream::Stream};
+
+/// Maximum number of small responses that are buffered per stream.
+pub const BUFFERED_MAX: usize = 16;
+/// Consecutive checks without a leader that end a stream which requires one.
+const LEADERLESS_MAX: u32 = 3;
+
+/// A response stream; ends when its sender is dropped.
+pub struct ReplyStream<T>(mpsc::Receiver<Result<T, Status>>);
+
+pub type ReplySender<T> = mpsc::Sender<Result<T, Status>>;
+
+pub fn reply_stream<T>(ahead_max: usize) -> (ReplySender<T>, ReplyStream<T>) {
+    let (sender, receiver) = mpsc::channel(ahead_max);
+    (sender, ReplyStream(receiver))
+}
+
+/// Streams what `feed` sends from a task of its own, at most `ahead_max` responses ahead of the client. The stream ends with
+/// the error of `feed` or of `interrupted`.
+pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send + 'static>(
+    ahead_max: usize,
+    feed: impl FnOnce(ReplySender<T>) -> F,
+    interrupted: impl Future<Output = Status> + Send + 'static,
+) -> ReplyStream<T> {
+    let (sender, answers) = reply_stream(ahead_max);
+    let feed = feed(sender.clone());
+    tokio::spawn(async move {
+        let why = tokio::select! {
+            why = feed => why,
+            why = interrupted => Some(why),
+            () = sender.closed() => None,
+        };
+        if let Some(why) = why {
+            // The send fails if the client has disconnected.
+            sender.send(Err(why)).await.ok();
+        }
+    });
+    answers
+}
+
+/// Like [`stream_from`], with the results of `next` until it returns `None`. `next` runs on a worker.
+pub fn stream_chunks<T: Send + 'static>(
+    ahead_max: usize,
+    mut next: impl FnMut() -> Option<T> + Send + 'static,
+    interrupted: impl Future<Output = Status> + Send + 'static,
+) -> ReplyStream<T> {
+    let feed = |sender: ReplySender<T>| {
+        crate::process::workers::run(async move {
+            while let Some(piece) = next() {
+                sender.send(Ok(piece)).await.ok()?;
+                tokio::task::yield_now().await;
+            }
+            None
+        })
+    };
+    stream_from(ahead_max, feed, interrupted)
+}
+
+impl<T> Stream for ReplyStream<T> {
+    type Item = Result<T, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_recv(context)
+    }
+}
+
+impl Api {
+    /// Resolves with the error that must end a long-lived stream: the member stops, or a client that requires a leader has
+    /// had none for three election timeouts.
+    pub fn interrupted<T>(&self, request: &Request<T>) -> impl Future<Output = Status> + Send + 'static {
+        self.interrupted_with(request, ClientError::Stopped)
+    }
+
+    /// Like [`Api::interrupted`], for a call that may have written a key: its error leaves the outcome open.
+    pub fn interrupted_write<T>(
+        &self,
+        request: &Request<T>,
+    ) -> impl Future<Output = Status> + Send + 'static {
+        self.interrupted_with(request, ClientError::Timeout)
+    }
+
+    fn interrupted_with<T>(
+        &self,
+        request: &Request<T>,
+        stopped: ClientError,
+    ) -> impl Future<Output = Status> + Send + 'static {
+        let leader = admission::wants_leader(request.metadata().as_ref()).then(|| self.node.clone());
+        let mut stopping = self.stopping.clone();
+        async move {
+            tokio::select! {
+                () = stopping.drained() => status(stopped),
+                () = no_leader(leader) => status(ClientError::NoLeader),
+            }
+        }
+    }
+}
+
+async fn no_leader(node: Option<Node<Tokio>>) {
+    let Some(node) = node else { return std::future::pending().await };
+    let between = Duration::from_nanos(node.config().election_timeout.as_nanos());
+    let mut missed = 0;
+    while missed < LEADERLESS_MAX {
+        sleep(between).await;
+        missed = if node.require_leader().is_ok() { 0 } else { missed + 1 };
+    }
+}

@@ -1,0 +1,314 @@
+//! Sends what a connection writes in one turn of its task with one system call.
+//!
+//! The HTTP/2 library writes and flushes each DATA frame of 1 KiB or more by itself. This layer collects the frames
+//! until [`Cork::turn`] has polled the connection. Large frames go to the system at once, which joins their packets. It
+//! changes nothing for connections that are not HTTP/2.
+use crate::transport::socket::SendParts;
+use detcd_h2_authority::PREFACE;
+use std::{
+    future::{Future, poll_fn},
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard},
+    task::{Context, Poll, ready},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Maximum number of bytes that are held back.
+const HELD_BYTES_MAX: usize = 64 * 1024;
+/// Frames from this length on are not held: a copy costs more than a system call.
+const DIRECT_BYTES: usize = 8 * 1024;
+/// The capacity of the buffer that an idle connection keeps, in bytes.
+const KEPT_BYTES: usize = 2048;
+/// Maximum number of slices in one system call.
+const SLICES_MAX: usize = 8;
+
+/// A connection that holds back what is written to it.
+#[derive(Debug)]
+pub struct Corked<C>(Arc<Mutex<Inner<C>>>);
+
+/// Sends the bytes that a [`Corked`] connection holds back.
+#[derive(Debug)]
+pub struct Cork<C>(Arc<Mutex<Inner<C>>>);
+
+#[derive(Debug)]
+struct Inner<C> {
+    connection: C,
+    held: Vec<u8>,
+    /// The number of held bytes that were sent.
+    sent: usize,
+    /// The kernel may hold back an incomplete last packet.
+    has_rest: bool,
+    /// `None` until the client's first bytes arrive.
+    is_http2: Option<bool>,
+}
+
+pub fn cork<C>(connection: C) -> (Corked<C>, Cork<C>) {
+    let inner = Inner { connection, held: Vec::new(), sent: 0, has_rest: false, is_http2: None };
+    let shared = Arc::new(Mutex::new(inner));
+    (Corked(shared.clone()), Cork(shared))
+}
+
+fn lock<C>(inner: &Mutex<Inner<C>>) -> MutexGuard<'_, Inner<C>> {
+    inner.lock().expect("nothing panics while it holds this lock")
+}
+
+impl<C: SendParts + Unpin> Cork<C> {
+    /// Runs the connection, and sends what it has written each time it was polled.
+    pub async fn turn<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
+        poll_fn(|context| {
+            let polled = connection.as_mut().poll(context);
+            let mut inner = lock(&self.0);
+            if let Poll::Ready(Err(_)) = inner.poll_send(context) {
+                // The error is not lost: the next read or write of the connection fails too.
+                inner.clear();
+            }
+            polled
+        })
+        .await
+    }
+}
+
+impl<C> Inner<C> {
+    fn clear(&mut self) {
+        self.sent = 0;
+        self.has_rest = false;
+        self.held.clear();
+        self.held.shrink_to(KEPT_BYTES);
+    }
+}
+
+impl<C: SendParts + Unpin> Inner<C> {
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut sent = Poll::Ready(());
+        while !self.held.is_empty() && sent.is_ready() {
+            sent = self.poll_write(context, &[])?.map(|_| ());
+        }
+        // This runs also while the socket is full: the kernel frees space only when the client acknowledges bytes, and it
+        // may be holding back all that it has.
+        if std::mem::take(&mut self.has_rest) {
+            self.connection.send_rest()?;
+        }
+        sent.map(Ok)
+    }
+
+    /// Sends the held bytes together with `slices`. Returns the number of bytes sent from `slices`.
+    fn poll_write(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let held = self.held.get(self.sent..).unwrap_or_default();
+        let mut all = [IoSlice::new(&[]); SLICES_MAX];
+        let parts = std::iter::once(held).chain(slices.iter().map(|slice| &slice[..]));
+        for (place, part) in all.iter_mut().zip(parts) {
+            *place = IoSlice::new(part);
+        }
+        // A write of only the held bytes is the last one of the turn.
+        let has_rest = !slices.is_empty() && self.connection.joins_parts();
+        let written = if has_rest {
+            self.connection.poll_send_part(context, &all)
+        } else {
+            Pin::new(&mut self.connection).poll_write_vectored(context, &all)
+        };
+        let written = ready!(written)?;
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        match written.checked_sub(held.len()) {
+            Some(written) => {
+                self.clear();
+                self.has_rest = has_rest;
+                Poll::Ready(Ok(written))
+            }
+            None => {
+                self.sent += written;
+                Poll::Ready(Ok(0))
+            }
+        }
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for Corked<C> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut inner = lock(&self.0);
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut inner.connection).poll_read(context, buffer))?;
+        if inner.is_http2.is_none() {
+            inner.is_http2 = buffer.filled().get(before..).map(|first| first.starts_with(PREFACE));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut inner = lock(&self.0);
+        if inner.is_http2 != Some(true) {
+            return Pin::new(&mut inner.connection).poll_write_vectored(context, slices);
+        }
+        let len = slices.iter().map(|slice| slice.len()).sum::<usize>();
+        let is_direct = len >= DIRECT_BYTES && inner.connection.joins_parts();
+        while is_direct || (len > 0 && inner.held.len() + len > HELD_BYTES_MAX) {
+            let written = ready!(inner.poll_write(context, slices))?;
+            if written > 0 {
+                return Poll::Ready(Ok(written));
+            }
+        }
+        if len > KEPT_BYTES && inner.held.capacity() < HELD_BYTES_MAX {
+            // Large frames tend to follow each other, so the buffer grows to its full size at once.
+            let more = HELD_BYTES_MAX - inner.held.len();
+            inner.held.reserve_exact(more);
+        }
+        slices.iter().for_each(|slice| inner.held.extend_from_slice(slice));
+        Poll::Ready(Ok(len))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        lock(&self.0).connection.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The held bytes are sent at the end of the turn.
+        Pin::new(&mut lock(&self.0).connection).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut inner = lock(&self.0);
+        ready!(inner.poll_send(context))?;
+        Pin::new(&mut inner.connection).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    /// A client that sends its first bytes, and takes at most so many with each call.
+    #[derive(Debug)]
+    struct Client {
+        first: &'static [u8],
+        takes: usize,
+        joins_parts: bool,
+        calls: Vec<Vec<u8>>,
+        /// Parts came after the last whole write.
+        has_rest: bool,
+    }
+
+    impl SendParts for Client {
+        fn joins_parts(&self) -> bool {
+            self.joins_parts
+        }
+
+        fn poll_send_part(
+            &mut self,
+            context: &mut Context<'_>,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            let written = Pin::new(&mut *self).poll_write_vectored(context, slices);
+            self.has_rest = true;
+            written
+        }
+
+        fn send_rest(&mut self) -> io::Result<()> {
+            assert!(std::mem::take(&mut self.has_rest), "a call without need");
+            Ok(())
+        }
+    }
+
+    impl AsyncRead for Client {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            buffer: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            buffer.put_slice(std::mem::take(&mut self.first));
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    impl AsyncWrite for Client {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            let taken = &bytes[..self.takes.min(bytes.len())];
+            self.calls.push(taken.to_vec());
+            self.has_rest = false;
+            Poll::Ready(Ok(taken.len()))
+        }
+
+        fn poll_write_vectored(
+            self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            let all = slices.iter().flat_map(|slice| slice.to_vec()).collect::<Vec<u8>>();
+            self.poll_write(context, &all)
+        }
+
+        fn is_write_vectored(&self) -> bool {
+            true
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// The bytes that reach the client with each system call, if these lengths are written in one turn.
+    async fn calls(first: &'static [u8], takes: usize, joins_parts: bool, lens: &[usize]) -> Vec<usize> {
+        let client = Client { first, takes, joins_parts, calls: Vec::new(), has_rest: false };
+        let (mut corked, cork) = cork(client);
+        let connection = pin!(async move {
+            let mut sent = Vec::new();
+            corked.read_exact(&mut vec![0; first.len()]).await.unwrap();
+            for (number, len) in lens.iter().enumerate() {
+                let frame = vec![number as u8; *len];
+                corked.write_all(&frame).await.unwrap();
+                corked.flush().await.unwrap();
+                sent.extend(frame);
+            }
+            sent
+        });
+        let sent = cork.turn(connection).await;
+        assert!(!lock(&cork.0).connection.has_rest, "nothing stays in the system");
+        let calls = std::mem::take(&mut lock(&cork.0).connection.calls);
+        assert!(calls.concat() == sent, "all bytes arrive in order");
+        calls.iter().map(Vec::len).collect()
+    }
+
+    #[tokio::test]
+    async fn frames_of_one_turn_are_sent_together() {
+        for joins_parts in [false, true] {
+            assert_eq!(calls(PREFACE, usize::MAX, joins_parts, &[300; 100]).await, [30_000]);
+            assert_eq!(calls(PREFACE, 10_000, joins_parts, &[300; 50]).await, [10_000, 5_000]);
+            assert_eq!(calls(PREFACE, usize::MAX, joins_parts, &[100, 200_000]).await, [200_100]);
+            assert_eq!(calls(b"GET / HTTP/1.1\r\n", usize::MAX, joins_parts, &[300; 3]).await, [300; 3]);
+        }
+        // The frame with which there would be too much goes out with those before it.
+        assert_eq!(calls(PREFACE, usize::MAX, false, &[16_384; 6]).await, [5 * 16_384, 16_384]);
+    }
+
+    #[tokio::test]
+    async fn large_frames_are_not_copied_if_the_system_joins_them() {
+        assert_eq!(calls(PREFACE, usize::MAX, true, &[16_384; 3]).await, [16_384; 3]);
+        assert_eq!(calls(PREFACE, usize::MAX, true, &[300, 16_384, 300]).await, [16_684, 300]);
+        assert_eq!(calls(PREFACE, 10_000, true, &[16_384]).await, [10_000, 6_384]);
+    }
+}

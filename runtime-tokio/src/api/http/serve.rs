@@ -1,0 +1,418 @@
+//! Serves one client connection and dispatches its requests.
+use super::{
+    access::Access,
+    closed,
+    cork::cork,
+    pages,
+    pings::PingLimited,
+    preface::sniff,
+    streams::{ShortCalls, Streams},
+};
+use crate::{
+    Running,
+    api::{
+        gateway,
+        grpc::{self, CommonName, Services, lookahead::Lookahead},
+        metrics::Metrics,
+        v2,
+    },
+    observe::ServerAddress,
+    process::{profile, stop::Stopping},
+    protocol::{
+        expiring::ExpiringStreams,
+        http1::{self, HeadTimeout},
+        read_to_end::ReadToEnd,
+        response::{self, Answer},
+        target,
+    },
+    transport::socket::Stream,
+};
+use detcd_h2_authority::LenientAuthority;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::{
+    convert::Infallible,
+    future::ready,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::time::timeout;
+use tonic::body::Body;
+
+/// Flow-control window of a stream in bytes. HTTP/2's default of 64 KiB would need a window update every few puts.
+const STREAM_WINDOW: u32 = 1024 * 1024;
+/// Flow-control window of a connection in bytes. Backpressure comes from the stream windows, as in grpc-go. h2 charges
+/// each unread small DATA frame up to 256 bytes against half of this window, and closes the connection beyond it. That
+/// is a million frames; a stream window of lease renewals has 70,000.
+const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
+/// Maximum size of a request's headers in bytes, as for HTTP/1 in Go. grpc-go takes 16 MiB, so that a few hundred
+/// connections fill the memory before any login.
+const HEADER_BYTES_MAX: u32 = 1024 * 1024;
+/// Maximum number of streams that a client reset before they were accepted, as after timeouts during a pause. They are
+/// accepted in the poll that reads them, and tokio's budget ends a poll long before this many have arrived.
+const RESET_STREAMS_MAX: usize = 1 << 20;
+/// Maximum wait for the first bytes after a TLS handshake, and on a port for gRPC only. Elsewhere etcd has no limit.
+const SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// Limits of one client connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    pub concurrent_streams: u32,
+    /// Minimum time between pings of a client with open calls.
+    pub client_ping_interval_min: Duration,
+    /// Interval of the server's keepalive pings, and the time for their answer.
+    pub ping_interval: Duration,
+    pub ping_timeout: Duration,
+}
+
+/// etcd's defaults.
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            concurrent_streams: u32::MAX,
+            client_ping_interval_min: Duration::from_secs(5),
+            ping_interval: Duration::from_secs(2 * 60 * 60),
+            ping_timeout: Duration::from_secs(20),
+        }
+    }
+}
+
+/// The handler of one listener. Cheap to clone.
+#[derive(Clone)]
+pub struct Handler(Responder);
+
+#[derive(Clone)]
+enum Responder {
+    Member(Arc<MemberHandler>),
+    Other(Arc<dyn Respond>),
+}
+
+/// Answers requests in place of a member.
+pub trait Respond: Send + Sync {
+    fn respond(self: Arc<Self>, client: Client, request: Request<Body>) -> Running<Response<Body>>;
+}
+
+#[derive(Clone)]
+struct MemberHandler {
+    services: Services,
+    access: Access,
+    metrics: Arc<Metrics>,
+    kind: Kind,
+    v2: Option<Arc<v2::Api>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Clients(Clients),
+    /// `--listen-metrics-urls`: `/metrics` and health pages only, without host checks.
+    Metrics,
+}
+
+impl Kind {
+    /// The common name of a client's certificate, if it names the client's user.
+    fn user(&self, common_name: Option<CommonName>) -> Option<CommonName> {
+        let named = matches!(self, Kind::Clients(Clients { certificates_name_users: true, .. }));
+        common_name.filter(|_| named)
+    }
+}
+
+/// The services of a client listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clients {
+    pub traffic: Traffic,
+    pub gateway: bool,
+    /// `--client-cert-auth`: the common name of a client's certificate is its user.
+    pub certificates_name_users: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Traffic {
+    All,
+    /// Only gRPC: `--listen-client-urls` if `--listen-client-http-urls` is given too.
+    Grpc,
+    /// `--listen-client-http-urls`: the JSON gateway and the status pages.
+    Http,
+}
+
+impl Traffic {
+    /// The name in etcd's log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Traffic::All => "grpc+http",
+            Traffic::Grpc => "grpc",
+            Traffic::Http => "http",
+        }
+    }
+}
+
+/// The client end of a connection.
+#[derive(Clone)]
+pub struct Client {
+    pub address: Option<SocketAddr>,
+    /// The address that the client connected to. Set only if calls are traced.
+    server: Option<ServerAddress>,
+    pub is_secure: bool,
+    common_name: Option<CommonName>,
+}
+
+impl Client {
+    /// Whether a request is a gRPC call. Browsers and curl use HTTP/2 for pages too, over TLS.
+    pub fn is_call<B>(&self, request: &Request<B>) -> bool {
+        request.version() == Version::HTTP_2 && (!self.is_secure || is_grpc(request.headers()))
+    }
+}
+
+impl Handler {
+    pub fn new(services: Services, access: Access, metrics: Arc<Metrics>, kind: Kind) -> Handler {
+        Handler(Responder::Member(Arc::new(MemberHandler { services, access, metrics, kind, v2: None })))
+    }
+
+    /// Serves the API of etcd 2 too.
+    pub fn with_v2(self, v2: Option<Arc<v2::Api>>) -> Handler {
+        Handler(match self.0 {
+            Responder::Member(member) => {
+                Responder::Member(Arc::new(MemberHandler { v2, ..(*member).clone() }))
+            }
+            other => other,
+        })
+    }
+
+    /// Leaves all requests to `responder`, after the same handling of connections.
+    pub fn other(responder: Arc<dyn Respond>) -> Handler {
+        Handler(Responder::Other(responder))
+    }
+
+    fn prepare_reads(&self, lookahead: &Lookahead) {
+        if let Responder::Member(member) = &self.0 {
+            lookahead.take_keys(|keys| member.services.node().latest().view.keyspace.fetch_keys(keys));
+        }
+    }
+
+    fn kind(&self) -> Option<Kind> {
+        match &self.0 {
+            Responder::Member(member) => Some(member.kind),
+            Responder::Other(_) => None,
+        }
+    }
+}
+
+pub(super) async fn serve_connection(
+    stream: Stream,
+    handler: Handler,
+    mut stopping: Stopping,
+    limits: Limits,
+) {
+    let common_name = stream.common_name().map(CommonName);
+    let is_traced = match &handler.0 {
+        Responder::Member(member) => member.services.is_traced(),
+        Responder::Other(_) => false,
+    };
+    let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
+    let client =
+        Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
+    let address = client.address;
+    let is_grpc_only = matches!(handler.kind(), Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })));
+    // etcd serves a TLS port with Go's HTTP/2 server, which permits any pings, unless it is for gRPC only or a proxy's.
+    let limits_pings = !client.is_secure || is_grpc_only || handler.kind().is_none();
+    let ping_interval_min = limits_pings.then_some(limits.client_ping_interval_min);
+    let (stream, cork) = cork(stream);
+    let stream = LenientAuthority::new(PingLimited::new(stream, ping_interval_min, address));
+    let silence_max = if client.is_secure || is_grpc_only { SILENCE_MAX } else { Duration::MAX };
+    let sniffed = tokio::select! {
+        sniffed = timeout(silence_max, sniff(stream)) => sniffed,
+        () = stopping.drained() => return,
+    };
+    let Ok(Ok(stream)) = sniffed else { return };
+    let lookahead = Arc::new(Lookahead::default());
+    if !stream.is_http2 {
+        if is_grpc_only {
+            return closed::log(address, "HTTP/1 on a port for gRPC only: use --listen-client-http-urls");
+        }
+        let service = service_fn(move |request| Answering(answer(&handler, &client, &lookahead, request)));
+        let mut connection = pin!(http1::connection(stream, HeadTimeout::CLIENTS, service).with_upgrades());
+        tokio::select! {
+            ended = connection.as_mut() => return ended.unwrap_or_else(|error| closed::log_error(address, &error)),
+            () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+        }
+        tokio::select! {
+            _ = connection => return,
+            () = stopping.cut() => return,
+        }
+    }
+    let streams = Streams::default();
+    let builder = http2_builder(streams.clone(), limits, client.is_secure);
+    let mut calls = ShortCalls::of(streams.clone(), {
+        let (handler, lookahead) = (handler.clone(), lookahead.clone());
+        move || handler.prepare_reads(&lookahead)
+    });
+    let service = service_fn(move |request: Request<Incoming>| {
+        // The calls of a proxy wait for tasks and channels.
+        streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
+        Answering(answer(&handler, &client, &lookahead, request))
+    });
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        // `PingLimited` logs the reason of a GOAWAY.
+        _ = calls.run_with(cork.turn(connection.as_mut())) => return,
+        () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+    }
+    tokio::select! {
+        _ = calls.run_with(cork.turn(connection)) => {}
+        () = stopping.cut() => {}
+    }
+}
+
+fn http2_builder(
+    streams: Streams,
+    limits: Limits,
+    is_secure: bool,
+) -> http2::Builder<ExpiringStreams<Streams>> {
+    let mut builder = http2::Builder::new(ExpiringStreams(streams));
+    builder
+        .timer(TokioTimer::new())
+        // Without TLS, HTTP/2 carries only gRPC, whose responses have no date.
+        .auto_date_header(is_secure)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .max_concurrent_streams(limits.concurrent_streams)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+        // h2 counts these over the lifetime of a connection, and a request that crosses the end of its stream is one.
+        // `PingLimited` bounds the resets that wait for a client that does not read.
+        .max_local_error_reset_streams(None)
+        .keep_alive_interval(limits.ping_interval)
+        .keep_alive_timeout(limits.ping_timeout);
+    builder
+}
+
+/// An answer that cannot fail. With a combinator in its place, the compiler cannot prove that a connection is `Send`.
+struct Answering(Running<Response<Body>>);
+
+impl Future for Answering {
+    type Output = Result<Response<Body>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(context).map(Ok)
+    }
+}
+
+/// Boxed, because the HTTP library moves the future several times before it polls it.
+fn answer(
+    handler: &Handler,
+    client: &Client,
+    lookahead: &Lookahead,
+    mut request: Request<Incoming>,
+) -> Running<Response<Body>> {
+    let member = match &handler.0 {
+        Responder::Member(member) => member,
+        Responder::Other(responder) => {
+            let request = match client.is_call(&request) {
+                true => request.map(Body::new),
+                false => {
+                    let mut request = ReadToEnd::of(request).map(Body::new);
+                    if let Some(response) = target::resolve(&mut request, profile::is_subtree) {
+                        return Box::pin(ready(response.map(Body::new)));
+                    }
+                    request
+                }
+            };
+            return responder.clone().respond(client.clone(), request);
+        }
+    };
+    let is_grpc = match member.kind {
+        Kind::Clients(Clients { traffic: Traffic::Grpc, .. }) => true,
+        Kind::Clients(Clients { traffic: Traffic::All, .. }) => client.is_call(&request),
+        Kind::Clients(Clients { traffic: Traffic::Http, .. }) | Kind::Metrics => false,
+    };
+    if !is_grpc {
+        let (member, client, request) = (member.clone(), client.clone(), ReadToEnd::of(request));
+        return Box::pin(async move { answer_http(&member, client, request).await });
+    }
+    if let Some(common_name) = member.kind.user(client.common_name.clone()) {
+        request.extensions_mut().insert(common_name);
+    }
+    if let Some(server) = client.server {
+        request.extensions_mut().insert(server);
+    }
+    member.services.call(client.address, lookahead.note(request))
+}
+
+async fn answer_http(
+    member: &MemberHandler,
+    client: Client,
+    mut request: Request<ReadToEnd>,
+) -> Response<Body> {
+    let MemberHandler { services, access, metrics, kind, v2 } = member;
+    let Kind::Clients(Clients { gateway, .. }) = *kind else {
+        let response = match target::resolve(&mut request, |_| false) {
+            Some(response) => response,
+            None => pages::for_metrics(services.node(), metrics, &request).await,
+        };
+        return pages::dated(response).map(Body::new);
+    };
+    let client_ip = client.address.map(|address| address.ip());
+    // A certificate already prevents DNS rebinding: a browser rejects the foreign name.
+    if !client.is_secure
+        && let Some(host) = access.rejected_host(&request)
+    {
+        return rejected(&host).map(Body::new);
+    }
+    let is_subtree = |path: &str| (gateway && gateway::is_subtree(path)) || profile::is_subtree(path);
+    let resolved = match v2 {
+        // Its paths are keys, which it cleans itself.
+        Some(_) if v2::serves(request.uri().path()) => None,
+        _ => target::resolve(&mut request, is_subtree),
+    };
+    let common_name = kind.user(client.common_name).filter(|name| !name.0.is_empty());
+    if common_name.is_some()
+        && gateway
+        && services.node().latest().view.auth.is_enabled()
+        && gateway::path(request.uri().path()).is_some()
+    {
+        return response::text(StatusCode::BAD_REQUEST, NAME_IGNORED).map(Body::new);
+    }
+    let asked = request.headers().clone();
+    let uri = request.uri().clone();
+    let mut answer = match (resolved, gateway::path(uri.path())) {
+        // A CORS preflight request.
+        _ if request.method() == Method::OPTIONS => response::empty(StatusCode::OK).map(Body::new),
+        (Some(response), _) => response.map(Body::new),
+        (_, Some(path)) if gateway && gateway::socket::is_upgrade(request.headers()) => {
+            gateway::socket::open(services, client_ip, path, request)
+        }
+        (_, Some(path)) if gateway => gateway::answer(services, client_ip, &path, request).await,
+        _ if profile::serves(uri.path()) => crate::api::pprof::answer(request).await.map(Body::new),
+        _ => match v2.as_ref().filter(|_| v2::serves(uri.path())) {
+            Some(v2) => {
+                let audit = services.audit_log().map(|log| (log, client.address));
+                v2.answer(request, common_name.as_ref(), audit).await
+            }
+            None => pages::dated(pages::for_clients(services.node(), metrics, &request).await).map(Body::new),
+        },
+    };
+    access.add_cors_headers(&asked, answer.headers_mut());
+    answer
+}
+
+/// etcd's text for a certificate with a user's name on the JSON gateway, which takes only tokens.
+const NAME_IGNORED: &str =
+    "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    kind.is_some_and(|kind| kind.contains("application/grpc"))
+}
+
+fn rejected(host: &str) -> Answer {
+    crate::warn_throttled!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+    let lines = [
+        format!("This member does not accept requests for the host name {host:?}.\n"),
+        format!("Add the name to its list (etcd --host-whitelist {host:?}), or use TLS."),
+        "The list prevents DNS rebinding attacks (CVE-2018-5702).".to_string(),
+    ];
+    response::text(StatusCode::MISDIRECTED_REQUEST, &lines.join("\n"))
+}

@@ -1,0 +1,462 @@
+//! Metrics of the core and the driver, and this member's Raft status.
+use super::family::{Families, Labels};
+use crate::{Tokio, peer::Net};
+use detcd_core::{
+    Config, MemberId, StateUpdate, quota,
+    state::tally::{LEASE_TTL_BOUNDS, OPERATIONS},
+    version,
+};
+use detcd_driver::{
+    Node,
+    observe::meters::{ByOutcome, Histogram, Meters},
+};
+use detcd_proto::etcdserverpb::AlarmType;
+use std::collections::BTreeMap;
+
+/// etcd's feature gates: name, stage and state.
+fn gates(config: &Config) -> [(&'static str, &'static str, bool); 11] {
+    [
+        ("AllAlpha", "ALPHA", false),
+        ("AllBeta", "BETA", false),
+        ("CompactHashCheck", "ALPHA", config.compact_hash_check_interval.is_some()),
+        ("FastLeaseKeepAlive", "BETA", true),
+        ("InitialCorruptCheck", "ALPHA", config.initial_corrupt_check),
+        ("LeaseCheckpoint", "ALPHA", true),
+        ("LeaseCheckpointPersist", "ALPHA", true),
+        ("PriorityRequest", "ALPHA", false),
+        ("SetMemberLocalAddr", "ALPHA", false),
+        ("StopGRPCServiceOnDefrag", "ALPHA", false),
+        ("TxnModeWriteWithSharedBuffer", "BETA", true),
+    ]
+}
+
+pub fn add(families: &mut Families, node: &Node<Tokio>) {
+    let update = node.latest();
+    alarms(families, &update, node.meters());
+    raft_status(families, node, &update);
+    keyspace(families, &update, node.meters());
+    work(families, node.meters());
+    checkpoints(families, node.meters());
+    watches(families, node.meters());
+}
+
+fn flag(is_so: bool) -> f64 {
+    f64::from(u8::from(is_so))
+}
+
+fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate) {
+    let (raft_status, view, meters) = (update.raft_status, &update.view, node.meters());
+    let me = node.config().me.id;
+    let id = me.to_string();
+    families.gauge(
+        "etcd_server_has_leader",
+        "Whether or not a leader exists. 1 is existence, 0 is not.",
+        flag(raft_status.leader.is_some()),
+    );
+    families.gauge(
+        "etcd_server_is_leader",
+        "1 if this member is the leader.",
+        flag(raft_status.leader == Some(me)),
+    );
+    families.gauge("etcd_server_is_learner", "1 if this member is a learner.", flag(raft_status.is_learner));
+    families.counter(
+        "etcd_server_leader_changes_seen_total",
+        "The number of leader changes seen.",
+        meters.leader_changes.get(),
+    );
+    families.counter(
+        "etcd_server_heartbeat_send_failures_total",
+        "Heartbeats that this leader sent more than two intervals late.",
+        meters.late_heartbeats.get(),
+    );
+    families.gauge("etcd_server_proposals_committed_total", "The commit index.", raft_status.commit as f64);
+    families.gauge("etcd_server_proposals_applied_total", "The applied index.", raft_status.applied as f64);
+    families.gauge(
+        "etcd_server_proposals_pending",
+        "The current number of pending proposals.",
+        meters.proposals_pending.get() as f64,
+    );
+    families.counter(
+        "etcd_server_proposals_failed_total",
+        "Proposals that were dropped or timed out.",
+        meters.proposals_failed.get(),
+    );
+    families.counter(
+        "etcd_server_read_indexes_failed_total",
+        "The total number of failed read indexes seen.",
+        meters.reads_failed.get(),
+    );
+    families.counter(
+        "etcd_server_slow_read_indexes_total",
+        "Read indexes that timed out.",
+        meters.reads_slow.get(),
+    );
+    families.gauge(
+        "etcd_server_quota_backend_bytes",
+        "Current backend storage quota size in bytes.",
+        quota::effective(node.config().quota_backend_bytes) as f64,
+    );
+    families.counter(
+        "etcd_server_health_success",
+        "The total number of successful health checks.",
+        meters.health_good.get(),
+    );
+    families.counter(
+        "etcd_server_health_failures",
+        "The total number of failed health checks.",
+        meters.health_bad.get(),
+    );
+    families.counter(
+        "etcd_server_learner_promote_successes",
+        "Learners promoted while this member was the leader.",
+        meters.promotions.get(),
+    );
+    let refused = meters.promotions_refused();
+    let refused: Vec<_> = refused.iter().map(|(why, times)| ([("Reason", &**why)], *times)).collect();
+    families.counters(
+        "etcd_server_learner_promote_failures",
+        "Rejected learner promotions by reason.",
+        refused.iter().map(|(labels, times)| (&labels[..], *times)),
+    );
+    families.gauge(
+        "etcd_disk_wal_full",
+        "1 while the log waits for space on its disk.",
+        meters.wal_full.get() as f64,
+    );
+    families.gauge(
+        "etcd_server_recording",
+        "1 while the flight recorder (--record) writes.",
+        meters.recording.get() as f64,
+    );
+    families.counter(
+        "etcd_server_recordings_failed_total",
+        "Recordings that ended before the member did.",
+        meters.recordings_failed.get(),
+    );
+    let server = version::SERVER.to_string();
+    families.gauges(
+        "etcd_server_version",
+        "1 for the running version.",
+        [(&[("server_version", &*server)][..], 1.0)],
+    );
+    families.gauges(
+        "etcd_server_go_version",
+        "1 for the Go version; this server has none.",
+        [(&[("server_go_version", "none (Rust)")][..], 1.0)],
+    );
+    families.gauges("etcd_server_id", "1 for this member's ID.", [(&[("server_id", &*id)][..], 1.0)]);
+    let gates =
+        gates(node.config()).map(|(name, stage, is_on)| ([("name", name), ("stage", stage)], flag(is_on)));
+    families.gauges(
+        "etcd_server_feature_enabled",
+        "1 if the feature is enabled.",
+        gates.iter().map(|(labels, value)| (&labels[..], *value)),
+    );
+    let versions = meters.cluster_versions.beside(view.cluster_version.as_deref().cloned());
+    let versions: Vec<_> = versions
+        .iter()
+        // The label omits the patch version, which is always zero.
+        .map(|(version, is_now)| (version.rsplit_once('.').map_or(&**version, |(short, _)| short), *is_now))
+        .map(|(version, is_now)| ([("cluster_version", version)], flag(is_now)))
+        .collect();
+    families.gauges(
+        "etcd_cluster_version",
+        "1 for the current cluster version, 0 for earlier ones.",
+        versions.iter().map(|(labels, value)| (&labels[..], *value)),
+    );
+}
+
+/// A cleared alarm stays in the output as zero.
+fn alarms(families: &mut Families, update: &StateUpdate, meters: &Meters) {
+    let raised = update.view.alarms.iter().map(|alarm| (MemberId(alarm.member_id), alarm.alarm));
+    let alarms: Vec<_> = meters
+        .alarms
+        .beside(raised)
+        .into_iter()
+        .map(|((member, kind), is_raised)| {
+            let kind = AlarmType::try_from(kind)
+                .map_or_else(|unknown| unknown.0.to_string(), |kind| kind.as_str_name().to_string());
+            (member.to_string(), kind, is_raised)
+        })
+        .collect();
+    let alarms: Vec<_> = alarms
+        .iter()
+        .map(|(member, kind, is_raised)| {
+            ([("alarm_type", &**kind), ("server_id", &**member)], flag(*is_raised))
+        })
+        .collect();
+    families.gauges(
+        "etcd_debugging_server_alarms",
+        "1 for an active alarm.",
+        alarms.iter().map(|(labels, value)| (&labels[..], *value)),
+    );
+}
+
+fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
+    let (keyspace, tally) = (&update.view.keyspace, &update.tally);
+    families.counter(
+        "etcd_mvcc_range_total",
+        "Total number of ranges seen by this member, including those in transactions.",
+        tally.ranges + meters.ranges.get(),
+    );
+    families.counter(
+        "etcd_mvcc_put_total",
+        "Total number of puts seen by this member, including those in transactions.",
+        tally.puts,
+    );
+    families.counter(
+        "etcd_mvcc_delete_total",
+        "Total number of delete requests seen by this member.",
+        tally.deletes,
+    );
+    families.counter(
+        "etcd_mvcc_txn_total",
+        "Total number of txns seen by this member.",
+        tally.txns + meters.txns.get(),
+    );
+    let size = quota::image_bytes(keyspace.bytes_total()) as f64;
+    families.gauge(
+        "etcd_mvcc_db_total_size_in_bytes",
+        "Size of the keyspace as a database file, in bytes.",
+        size,
+    );
+    families.gauge(
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "The part of the database file in use, in bytes.",
+        size,
+    );
+    families.histogram("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV calls.", &meters.hash_kv);
+    families.histogram("etcd_mvcc_hash_duration_seconds", "Duration of Hash calls.", &meters.hash);
+    families.histogram(
+        "etcd_disk_backend_snapshot_duration_seconds",
+        "Duration of snapshots sent to clients.",
+        &meters.snapshot,
+    );
+    let auth_revision = update.view.auth.revision() as f64;
+    families.gauge("etcd_debugging_auth_revision", "The current revision of the auth store.", auth_revision);
+    families.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keyspace.len() as f64);
+    families.gauge(
+        "etcd_debugging_mvcc_current_revision",
+        "The current revision of the store.",
+        keyspace.revision() as f64,
+    );
+    families.gauge(
+        "etcd_debugging_mvcc_compact_revision",
+        "The revision of the last compaction, -1 before the first.",
+        keyspace.compact_revision() as f64,
+    );
+    families.gauge(
+        "etcd_debugging_mvcc_total_put_size_in_bytes",
+        "Total size of the keys and values put, in bytes.",
+        tally.put_bytes as f64,
+    );
+    families.counter(
+        "etcd_debugging_mvcc_db_compaction_keys_total",
+        "Key revisions removed by compactions.",
+        tally.compacted_records,
+    );
+    families.gauge(
+        "etcd_debugging_mvcc_db_compaction_last",
+        "Unix time of the last compaction; 0 if there was none since the start.",
+        (meters.compacted_at_ns.get() / 1_000_000_000) as f64,
+    );
+    families.counter("etcd_debugging_lease_granted_total", "Leases granted.", tally.leases_granted);
+    families.counter(
+        "etcd_debugging_lease_revoked_total",
+        "Leases revoked, including expired ones.",
+        tally.leases_revoked,
+    );
+    families.counter(
+        "etcd_debugging_lease_renewed_total",
+        "Leases renewed by this member.",
+        meters.leases_renewed.get(),
+    );
+    families.counter("etcd_debugging_server_lease_expired_total", "Leases expired.", tally.leases_expired);
+    let bound = |at| if at == LEASE_TTL_BOUNDS { f64::INFINITY } else { (1_u64 << at) as f64 };
+    let ttls: Vec<(f64, u64)> =
+        tally.lease_ttls.iter().enumerate().map(|(at, count)| (bound(at), *count)).collect();
+    families.buckets(
+        "etcd_debugging_lease_ttl_total",
+        "TTLs of granted leases, in seconds.",
+        &ttls,
+        tally.lease_ttl_secs as f64,
+    );
+}
+
+/// Whether a histogram has samples. Its series appears with the first one.
+fn is_used(histogram: &Histogram) -> bool {
+    histogram.buckets().iter().any(|(_, count)| *count > 0)
+}
+
+/// The series that have a sample: name, outcome and samples.
+fn by_outcome<'a>(
+    name: &'a str,
+    meters: &'a ByOutcome,
+) -> impl Iterator<Item = (&'a str, &'static str, &'a Histogram)> {
+    [("false", &meters.failed), ("true", &meters.succeeded)]
+        .into_iter()
+        .filter(|(_, histogram)| is_used(histogram))
+        .map(move |(success, histogram)| (name, success, histogram))
+}
+
+fn work(families: &mut Families, meters: &Meters) {
+    let applies = OPERATIONS.iter().zip(&meters.apply).flat_map(|(name, meters)| by_outcome(name, meters));
+    let applies: Vec<_> = applies
+        .map(|(op, success, histogram)| ([("op", op), ("success", success), ("version", "v3")], histogram))
+        .collect();
+    families.histograms(
+        "etcd_server_apply_duration_seconds",
+        "Time to apply an entry: an even share of its batch.",
+        applies.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
+    );
+    families.counter(
+        "etcd_server_slow_apply_total",
+        "Entries that took more than 100 ms to apply.",
+        meters.applies_slow.get(),
+    );
+    let ranges: Vec<_> = by_outcome("", &meters.range)
+        .map(|(_, success, histogram)| ([("success", success)], histogram))
+        .collect();
+    families.histograms(
+        "etcd_server_range_duration_seconds",
+        "Duration of range requests.",
+        ranges.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
+    );
+    let requests =
+        OPERATIONS.iter().zip(&meters.requests).flat_map(|(name, meters)| by_outcome(name, meters));
+    let requests: Vec<_> = requests
+        .chain(by_outcome("Range", &meters.range_requests))
+        .chain(by_outcome("ReadonlyTxn", &meters.read_only_txns))
+        .map(|(name, success, histogram)| ([("success", success), ("type", name)], histogram))
+        .collect();
+    families.histograms(
+        "etcd_server_request_duration_seconds",
+        "Duration of requests from arrival to answer.",
+        requests.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
+    );
+    families.histogram("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL fsyncs.", &meters.wal_fsync);
+    families.histogram("etcd_disk_wal_write_duration_seconds", "Duration of WAL writes.", &meters.wal_write);
+    families.gauge(
+        "etcd_disk_wal_write_bytes_total",
+        "Total number of bytes written to the WAL.",
+        meters.wal_bytes.get() as f64,
+    );
+}
+
+fn checkpoints(families: &mut Families, meters: &Meters) {
+    let times = [
+        (
+            "etcd_snap_db_save_total_duration_seconds",
+            "Duration of writing a checkpoint's database file.",
+            &meters.snap_db_save,
+        ),
+        (
+            "etcd_snap_db_fsync_duration_seconds",
+            "Duration of syncing a checkpoint's database file.",
+            &meters.snap_db_fsync,
+        ),
+        (
+            "etcd_debugging_snap_save_total_duration_seconds",
+            "Duration of writing a checkpoint's .snap file.",
+            &meters.snap_save,
+        ),
+        (
+            "etcd_debugging_snap_save_marshalling_duration_seconds",
+            "Duration of encoding a .snap file.",
+            &meters.snap_marshalling,
+        ),
+        ("etcd_snap_fsync_duration_seconds", "Duration of syncing a .snap file.", &meters.snap_fsync),
+    ];
+    for (name, help, histogram) in times {
+        families.histogram(name, help, histogram);
+    }
+}
+
+fn watches(families: &mut Families, meters: &Meters) {
+    let gauges: [(&str, &str, u64); 4] = [
+        (
+            "etcd_debugging_mvcc_watch_stream_total",
+            "Total number of watch streams.",
+            meters.watch_streams.get(),
+        ),
+        ("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", meters.watchers.get()),
+        (
+            "etcd_debugging_mvcc_slow_watcher_total",
+            "Total number of unsynced slow watchers.",
+            meters.watchers_slow.get(),
+        ),
+        (
+            "etcd_debugging_mvcc_pending_events_total",
+            "Total number of pending events to be sent.",
+            meters.events_pending.get(),
+        ),
+    ];
+    for (name, help, value) in gauges {
+        families.gauge(name, help, value as f64);
+    }
+    families.counter(
+        "etcd_debugging_mvcc_events_total",
+        "Total number of events sent by this member.",
+        meters.events.get(),
+    );
+}
+
+/// Metrics of the connections to the other members.
+pub fn add_links(families: &mut Families, node: &Node<Tokio>, net: &Net) {
+    let me = node.config().me.id.to_string();
+    let update = node.latest();
+    let members = update.view.members.iter().map(|member| (member.id.to_string(), 1.0));
+    let removed = update.view.removed.iter().map(|id| (id.to_string(), 0.0));
+    let ids: Vec<(String, f64)> = members.chain(removed).collect();
+    let known: Vec<_> =
+        ids.iter().map(|(id, value)| ([("Local", &*me), ("Remote", &**id)], *value)).collect();
+    families.gauges(
+        "etcd_network_known_peers",
+        "1 for a current member, including this one; 0 for a removed one.",
+        known.iter().map(|(labels, value)| (&labels[..], *value)),
+    );
+    let links: BTreeMap<String, _> = net
+        .links()
+        .into_iter()
+        .map(|(id, meters, is_linked)| (id.to_string(), (meters, is_linked)))
+        .collect();
+    let between: Vec<_> =
+        links.iter().map(|(id, link)| ([("Local", &*me), ("Remote", &**id)], link)).collect();
+    families.gauges(
+        "etcd_network_active_peers",
+        "1 while a stream to the peer is connected.",
+        between.iter().map(|(labels, (_, is_linked))| (&labels[..], flag(*is_linked))),
+    );
+    families.counters(
+        "etcd_network_disconnected_peers_total",
+        "The total number of disconnects of a peer's last stream.",
+        between.iter().map(|(labels, (meters, _))| (&labels[..], meters.disconnected.get())),
+    );
+    let to: Vec<_> = links.iter().map(|(id, (meters, _))| ([("To", &**id)], meters)).collect();
+    let from: Vec<_> = links.iter().map(|(id, (meters, _))| ([("From", &**id)], meters)).collect();
+    families.counters(
+        "etcd_network_peer_sent_bytes_total",
+        "The total number of bytes sent to peers.",
+        to.iter().map(|(labels, meters)| (&labels[..], meters.sent_bytes.get())),
+    );
+    families.counters(
+        "etcd_network_peer_received_bytes_total",
+        "The total number of bytes received from peers.",
+        from.iter().map(|(labels, meters)| (&labels[..], meters.received_bytes.get())),
+    );
+    families.counters(
+        "etcd_network_peer_sent_failures_total",
+        "The total number of send failures to peers.",
+        to.iter().map(|(labels, meters)| (&labels[..], meters.sent_failures.get())),
+    );
+    families.counters(
+        "etcd_network_peer_received_failures_total",
+        "The total number of receive failures from peers.",
+        from.iter().map(|(labels, meters)| (&labels[..], meters.received_failures.get())),
+    );
+    families.histograms(
+        "etcd_network_peer_round_trip_time_seconds",
+        "Round-trip time between members.",
+        to.iter().map(|(labels, meters)| -> (Labels<'_>, &Histogram) { (&labels[..], &meters.round_trip) }),
+    );
+}

@@ -1,0 +1,59 @@
+//! The metrics of `etcd grpc-proxy`.
+use super::{family::Families, page, process};
+use crate::{api::grpc::measure::Calls, protocol::response::Answer};
+use prometheus::{IntCounter, IntGauge, Registry, core::Collector};
+
+pub struct ProxyMetrics {
+    pub watchers_coalescing: IntGauge,
+    pub events_coalescing: IntCounter,
+    pub cache_keys: IntGauge,
+    pub cache_hits: IntGauge,
+    pub cache_misses: IntGauge,
+    registry: Registry,
+    /// The start of the process, in seconds since 1970.
+    started: f64,
+}
+
+impl ProxyMetrics {
+    /// Errors: a metric is registered twice.
+    pub fn new(calls: &Calls) -> Result<ProxyMetrics, prometheus::Error> {
+        let metrics = ProxyMetrics {
+            watchers_coalescing: IntGauge::new(
+                "etcd_grpc_proxy_watchers_coalescing_total",
+                "Number of watchers that share the watch of another one.",
+            )?,
+            events_coalescing: IntCounter::new(
+                "etcd_grpc_proxy_events_coalescing_total",
+                "Total number of responses to watchers that cost the cluster nothing.",
+            )?,
+            cache_keys: IntGauge::new(
+                "etcd_grpc_proxy_cache_keys_total",
+                "Number of requests with a cached response.",
+            )?,
+            cache_hits: IntGauge::new("etcd_grpc_proxy_cache_hits_total", "Total number of cache hits.")?,
+            cache_misses: IntGauge::new(
+                "etcd_grpc_proxy_cache_misses_total",
+                "Total number of cache misses.",
+            )?,
+            registry: Registry::new(),
+            started: process::started(),
+        };
+        calls.register(&metrics.registry)?;
+        let counters: [Box<dyn Collector>; 5] = [
+            Box::new(metrics.watchers_coalescing.clone()),
+            Box::new(metrics.events_coalescing.clone()),
+            Box::new(metrics.cache_keys.clone()),
+            Box::new(metrics.cache_hits.clone()),
+            Box::new(metrics.cache_misses.clone()),
+        ];
+        counters.into_iter().try_for_each(|counter| metrics.registry.register(counter))?;
+        Ok(metrics)
+    }
+
+    pub fn page(&self) -> Answer {
+        let mut families = Families::default();
+        process::add(&mut families, self.started);
+        families.0.extend(self.registry.gather());
+        page(families.0)
+    }
+}

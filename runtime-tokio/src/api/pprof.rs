@@ -1,0 +1,165 @@
+//! `--enable-pprof`: profiles of this process under `/debug/pprof/`, with the paths of Go's package `net/http/pprof`.
+use crate::{
+    process::{
+        arguments::arguments,
+        clock,
+        profile::{
+            ROOT, Samples, cpu,
+            encode::{self, Kind},
+            heap,
+        },
+    },
+    protocol::response::{self, Answer, plain},
+    transport::percent,
+};
+use http::{HeaderValue, Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Limited};
+use std::{error::Error, fmt::Write as _, time::Duration};
+use tokio::{task::spawn_blocking, time::sleep};
+
+/// The default duration of a CPU profile, as in Go.
+const CPU_TIME: Duration = Duration::from_secs(30);
+
+/// Maximum size of a request for names.
+const NAMES_MAX: usize = 1 << 20;
+
+const CPU: Kind = Kind {
+    values: &[("samples", "count"), ("cpu", "nanoseconds")],
+    shown: 1,
+    period: ("cpu", "nanoseconds"),
+    dropped: "",
+};
+
+const HEAP: Kind = Kind {
+    values: &[
+        ("alloc_objects", "count"),
+        ("alloc_space", "bytes"),
+        ("inuse_objects", "count"),
+        ("inuse_space", "bytes"),
+    ],
+    shown: 3,
+    period: ("space", "bytes"),
+    dropped: "<?alloc::(alloc|raw_vec)::.*|.*__rust_(re)?alloc(_zeroed)?|.*Sampled.*GlobalAlloc.*",
+};
+
+const ALLOCS: Kind = Kind { shown: 1, ..HEAP };
+
+const INDEX: &str = "<!DOCTYPE html>
+<title>/debug/pprof/</title>
+<h1>Profiles</h1>
+<p><code>go tool pprof http://&lt;this address&gt;/debug/pprof/heap</code> opens a profile.</p>
+<ul>
+<li><a href=\"profile?seconds=30\">profile</a>: the functions that use the CPU during the next seconds</li>
+<li><a href=\"heap\">heap</a>: the functions that have allocated the memory in use</li>
+<li><a href=\"allocs\">allocs</a>: the functions that have allocated memory since the start</li>
+<li><a href=\"threadcreate\">threadcreate</a>: the threads and their CPU time</li>
+<li><a href=\"cmdline\">cmdline</a>: the command line</li>
+</ul>
+";
+
+pub async fn answer<B>(request: Request<B>) -> Answer
+where
+    B: hyper::body::Body,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    let path = request.uri().path().to_string();
+    let query = request.uri().query().unwrap_or_default().to_string();
+    let seconds = query.split('&').find_map(|pair| pair.strip_prefix("seconds=")?.parse().ok());
+    let time = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let time = time.filter(|time| !time.is_zero());
+    match path.strip_prefix(ROOT) {
+        None => response::not_found(),
+        Some("") => {
+            let mut answer = plain(StatusCode::OK, INDEX.to_string());
+            let html = HeaderValue::from_static("text/html; charset=utf-8");
+            answer.headers_mut().insert(header::CONTENT_TYPE, html);
+            answer
+        }
+        Some("profile") => {
+            let time = time.unwrap_or(CPU_TIME);
+            match cpu::samples(time).await {
+                Ok(samples) => file("profile", &CPU, samples, cpu::INTERVAL.as_nanos() as i64, time).await,
+                Err(why) => {
+                    let line = format!("Could not enable CPU profiling: {why}");
+                    response::text(StatusCode::INTERNAL_SERVER_ERROR, &line)
+                }
+            }
+        }
+        Some(name @ ("heap" | "allocs")) => {
+            let kind = if name == "heap" { &HEAP } else { &ALLOCS };
+            let time = time.unwrap_or_default();
+            let before = if time.is_zero() { Samples::new() } else { heap::samples() };
+            sleep(time).await;
+            let mut samples = heap::samples();
+            for (stack, values) in &mut samples {
+                let before = before.get(stack).into_iter().flatten();
+                values.iter_mut().zip(before).for_each(|(value, before)| *value -= before);
+            }
+            file(name, kind, samples, heap::INTERVAL, time).await
+        }
+        Some("symbol") => symbols(request, &query).await,
+        Some("cmdline") => plain(StatusCode::OK, arguments().join("\0")),
+        Some("goroutine" | "threadcreate") => threads(),
+        Some(name @ ("block" | "mutex" | "trace")) => {
+            let line = format!("This server is not written in Go and has no {name} profile.");
+            response::text(StatusCode::NOT_IMPLEMENTED, &line)
+        }
+        Some(_) => response::text(StatusCode::NOT_FOUND, "Unknown profile"),
+    }
+}
+
+/// A profile for download. `period`: the quantity between two samples.
+async fn file(name: &str, kind: &'static Kind, mut samples: Samples, period: i64, time: Duration) -> Answer {
+    samples.retain(|_, values| values.iter().any(|value| *value != 0));
+    let times = (clock::wall_nanos(), u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+    let profile = spawn_blocking(move || encode::encode(kind, samples, period, times)).await;
+    let Ok(profile) = profile else { return response::empty(StatusCode::SERVICE_UNAVAILABLE) };
+    let mut answer = plain(StatusCode::OK, String::new()).map(|_| profile.into());
+    let headers = answer.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    if let Ok(file) = HeaderValue::try_from(format!("attachment; filename=\"{name}\"")) {
+        headers.insert(header::CONTENT_DISPOSITION, file);
+    }
+    answer
+}
+
+/// The names of functions at addresses like `0x1f+0x2e`, from the body or the query.
+async fn symbols<B>(request: Request<B>, query: &str) -> Answer
+where
+    B: hyper::body::Body,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    let body = Limited::new(request.into_body(), NAMES_MAX).collect().await;
+    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    let asked = if body.is_empty() { percent::decode(query) } else { String::from_utf8_lossy(&body) };
+    let addresses = asked.split('+').filter_map(|word| {
+        let digits = word.trim().strip_prefix("0x")?;
+        usize::from_str_radix(digits, 16).ok()
+    });
+    let addresses: Vec<usize> = addresses.collect();
+    let lines = spawn_blocking(move || {
+        // The number only says whether there are names at all.
+        let mut lines = "num_symbols: 1\n".to_string();
+        for address in addresses {
+            if let Some(frame) = encode::frames(address).pop() {
+                lines += &format!("{address:#x} {}\n", frame.name);
+            }
+        }
+        encode::forget_symbols();
+        lines
+    });
+    plain(StatusCode::OK, lines.await.unwrap_or_default())
+}
+
+/// The list of threads, in place of Go's goroutines.
+fn threads() -> Answer {
+    let tasks = procfs::process::Process::myself().and_then(|process| process.tasks());
+    let tasks = tasks.into_iter().flatten().filter_map(|task| task.ok()?.stat().ok());
+    let mut lines = String::new();
+    for stat in tasks {
+        let millis = (stat.utime + stat.stime) * 1000 / procfs::ticks_per_second();
+        writeln!(lines, "{} {} {} {millis}ms", stat.pid, stat.state, stat.comm)
+            .expect("a growing text has room");
+    }
+    plain(StatusCode::OK, format!("Threads: ID, state, name, CPU time\n{lines}"))
+}

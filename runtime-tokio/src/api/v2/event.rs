@@ -1,0 +1,70 @@
+//! Changes of the tree as clients see them, and the headers of every answer about keys.
+use super::{
+    Session,
+    error::INDEX,
+    node::{Action, Node},
+};
+use crate::{api::gateway::json::escape_markup, protocol::response};
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Response};
+use http_body_util::Full;
+use tonic::body::Body;
+
+#[derive(Clone, Debug)]
+pub struct Event {
+    pub action: Action,
+    /// The node after the change, or the one that was deleted.
+    pub node: Node,
+    pub prev: Option<Node>,
+    pub revision: i64,
+}
+
+impl Event {
+    pub fn is_created(&self) -> bool {
+        self.action == Action::Create || (self.action == Action::Set && self.prev.is_none())
+    }
+
+    /// The event as a line of JSON. `is_short`: without the nodes, if the change is not a deletion.
+    pub fn json(&self, is_short: bool) -> Bytes {
+        let Event { action, node, prev, revision } = self;
+        let is_deletion = matches!(action, Action::Delete | Action::CompareAndDelete | Action::Expire);
+        let mut json = format!("{{\"action\":\"{}\"", action.name());
+        if is_deletion || !is_short {
+            let node = if is_deletion { node.deleted_json(*revision) } else { node.json() };
+            json += &format!(",\"node\":{node}");
+            json.extend(prev.iter().map(|prev| format!(",\"prevNode\":{}", prev.json())));
+        }
+        escape_markup((json + "}\n").into_bytes()).into()
+    }
+}
+
+const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
+const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
+
+/// The revision, Raft index and term that the headers of a response report.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexHeaders {
+    revision: i64,
+    applied: u64,
+    term: u64,
+}
+
+impl IndexHeaders {
+    pub fn of(node: &Session, revision: i64) -> IndexHeaders {
+        let status = node.latest().raft_status;
+        IndexHeaders { revision, applied: status.applied, term: status.term }
+    }
+
+    pub fn answer(self, json: Bytes) -> Response<Body> {
+        self.stream(Body::new(Full::new(json)))
+    }
+
+    pub fn stream(self, body: Body) -> Response<Body> {
+        let mut answer = response::json(String::new()).map(|_| body);
+        let headers = answer.headers_mut();
+        headers.insert(INDEX, HeaderValue::from(self.revision));
+        headers.insert(RAFT_INDEX, HeaderValue::from(self.applied));
+        headers.insert(RAFT_TERM, HeaderValue::from(self.term));
+        answer
+    }
+}

@@ -1,0 +1,104 @@
+//! Users of the v2 API: a name and a password with each request, or a certificate.
+use super::{Api, Session, error::Error, read_tree};
+use crate::{Tokio, api::grpc::CommonName};
+use aws_lc_rs::digest;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use detcd_core::ClientError;
+use detcd_driver::{Caller, Node};
+use detcd_proto::etcdserverpb::AuthenticateRequest;
+use http::{HeaderMap, header};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// The cache is emptied when it has this many tokens.
+const TOKENS_MAX: usize = 1024;
+
+/// Tokens by the hash of name and password: checking a password is expensive by design.
+#[derive(Default)]
+pub struct Tokens(Mutex<BTreeMap<Vec<u8>, Arc<str>>>);
+
+impl Tokens {
+    fn get(&self, key: &[u8]) -> Option<Arc<str>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
+    }
+
+    fn put(&self, key: Vec<u8>, token: Arc<str>) {
+        let mut tokens = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if tokens.len() >= TOKENS_MAX {
+            tokens.clear();
+        }
+        tokens.insert(key, token);
+    }
+}
+
+/// Name and password of a Basic authentication.
+fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+    let given = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = given.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let (name, password) =
+        String::from_utf8(decoded).ok()?.split_once(':').map(|(a, b)| (a.into(), b.into()))?;
+    Some((name, password))
+}
+
+impl Api {
+    /// The member on behalf of the request's user, and whether that user may read the tree.
+    pub async fn log_in(
+        &self,
+        headers: &HeaderMap,
+        common_name: Option<&CommonName>,
+    ) -> Result<(Session, Result<(), Error>), ClientError> {
+        if !self.node.latest().view.auth.is_enabled() {
+            return Ok((self.node.clone(), Ok(())));
+        }
+        let Some((name, password)) = basic(headers) else {
+            let CommonName(name) = common_name.ok_or(ClientError::UserEmpty)?;
+            let session = self.node.asked_by(Caller::default().with_name(name));
+            let readable = read_tree(&session, true).await.map_err(Error::from);
+            return Ok((session, readable));
+        };
+        let text = format!("{}:{name}{password}", name.len());
+        let key = digest::digest(&digest::SHA256, text.as_bytes()).as_ref().to_vec();
+        if let Some(token) = self.tokens.get(&key) {
+            let session = self.node.asked_by(Caller::with_token(&token));
+            match read_tree(&session, true).await {
+                // The token has expired, or users have changed.
+                Err(ClientError::InvalidAuthToken | ClientError::AuthOldRevision) => {}
+                readable => return Ok((session, readable.map_err(Error::from))),
+            }
+        }
+        let token = self.node.authenticate(AuthenticateRequest { name, password }).await?.token;
+        self.tokens.put(key, token.as_str().into());
+        let session = self.node.asked_by(Caller::with_token(&token));
+        let readable = read_tree(&session, true).await.map_err(Error::from);
+        Ok((session, readable))
+    }
+
+    /// Acts as root, like the member when it revokes expired leases.
+    pub fn root(&self) -> Node<Tokio> {
+        as_root(&self.node)
+    }
+}
+
+pub fn as_root(node: &Session) -> Session {
+    node.asked_by(Caller::default().with_name(detcd_core::auth::ROOT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::HeaderValue;
+
+    #[test]
+    fn passwords_may_contain_colons() {
+        let parsed = |value: &'static str| {
+            basic(&HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static(value))]))
+        };
+        assert_eq!(parsed("Basic YW5uOmE6Yg=="), Some(("ann".to_string(), "a:b".to_string())));
+        for other in ["Bearer YW5uOmE6Yg==", "Basic", "Basic !", "Basic YW5u"] {
+            assert_eq!(parsed(other), None, "{other}");
+        }
+    }
+}

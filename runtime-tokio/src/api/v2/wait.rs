@@ -1,0 +1,210 @@
+//! `wait`: a watch on the keys of a node, its events as those of the v2 tree. A revision is one event.
+use super::{
+    Api, Session,
+    deletion::Deletion,
+    error::{Error, Kind},
+    event::{Event, IndexHeaders},
+    form::Parameters,
+    node::{Action, Node},
+    path::Path,
+    stats::Counts,
+};
+use crate::process::workers;
+use bytes::Bytes;
+use detcd_core::{ClientError, StateUpdate};
+use detcd_driver::WatchReplies;
+use detcd_proto::{
+    etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion},
+    mvccpb::{self, event::EventType},
+};
+use futures_util::stream;
+use http::Response;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use tonic::body::Body;
+
+/// The pause between two looks at the latest state: an event can arrive just before its state is published.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
+/// A worker converts the watch responses that have more events.
+const INLINE_EVENTS_MAX: usize = 256;
+
+impl Api {
+    /// Serves a GET with `wait`. The response begins at once, as in etcd. `caller`: the member, acting for a user who may
+    /// read the tree.
+    pub async fn wait(
+        &self,
+        caller: &Session,
+        path: Path,
+        given: &Parameters,
+    ) -> Result<Response<Body>, Error> {
+        let update = caller.latest();
+        let keyspace = &update.view.keyspace;
+        let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
+        let start = match i64::try_from(given.wait_index).unwrap_or(i64::MAX) {
+            0 => revision + 1,
+            start if start < compacted => {
+                let cause = format!("the requested history has been cleared [{compacted}/{start}]");
+                return Err(Error::new(Kind::EventIndexCleared, cause, revision));
+            }
+            start => start,
+        };
+        let replies = watch(caller, &path, given.recursive, start).await?;
+        let waiter = Waiter {
+            node: caller.clone(),
+            replies,
+            path,
+            is_recursive: given.recursive,
+            is_stream: given.stream,
+            events: VecDeque::new(),
+            has_ended: false,
+            _counted: Watcher::new(&self.counts),
+        };
+        let body = StreamBody::new(stream::unfold(waiter, |waiter| async move {
+            let (event, waiter) = waiter.next().await?;
+            Some((Ok::<_, Infallible>(Frame::data(event)), waiter))
+        }));
+        Ok(IndexHeaders::of(caller, revision).stream(Body::new(body)))
+    }
+}
+
+async fn watch(
+    node: &Session,
+    path: &Path,
+    is_recursive: bool,
+    start_revision: i64,
+) -> Result<WatchReplies, ClientError> {
+    // The keys below a path continue it with a slash. The range includes a few neighbours, which are filtered out later.
+    let (key, range_end) = match (path.is_root(), is_recursive) {
+        (true, true) => path.below(),
+        (false, true) => (path.key(), path.below().1),
+        (_, false) => (path.key(), Bytes::new()),
+    };
+    watch_range(
+        node,
+        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() },
+    )
+    .await
+}
+
+pub async fn watch_range(node: &Session, create: WatchCreateRequest) -> Result<WatchReplies, ClientError> {
+    let (requests, mut replies) = node.watch(false)?;
+    requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
+    let first = replies.next().await?;
+    if first.canceled { Err(ClientError::PermissionDenied) } else { Ok(replies) }
+}
+
+/// Counts as a watcher until it is dropped.
+struct Watcher(Arc<Counts>);
+
+impl Watcher {
+    fn new(counts: &Arc<Counts>) -> Watcher {
+        counts.watchers.add(1);
+        Watcher(counts.clone())
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.watchers.sub(1);
+    }
+}
+
+struct Waiter {
+    node: Session,
+    replies: WatchReplies,
+    path: Path,
+    is_recursive: bool,
+    is_stream: bool,
+    events: VecDeque<Bytes>,
+    has_ended: bool,
+    _counted: Watcher,
+}
+
+impl Waiter {
+    /// The next event. `None` after the only event, or if the history was compacted: the client learns that when it asks
+    /// again.
+    async fn next(mut self) -> Option<(Bytes, Waiter)> {
+        while !self.has_ended {
+            if let Some(event) = self.events.pop_front() {
+                self.has_ended = !self.is_stream;
+                return Some((event, self));
+            }
+            let reply = self.replies.next().await.ok().filter(|reply| !reply.canceled)?;
+            let is_short = reply.events.len() <= INLINE_EVENTS_MAX;
+            let converted = async move {
+                for changes in reply.events.chunk_by(|a, b| revision(a) == revision(b)) {
+                    let event = self.event(changes).await?;
+                    self.events.extend(event.map(|event| event.json(false)));
+                }
+                Some(self)
+            };
+            self = if is_short { converted.await } else { workers::run(converted).await }?;
+        }
+        None
+    }
+
+    fn sees(&self, path: &Path) -> bool {
+        *path == self.path
+            || (self.is_recursive && path.is_within(&self.path) && !path.is_hidden_from(&self.path))
+    }
+
+    /// The event of one revision, if there is one for this watcher. The outer `None`: the revision was compacted.
+    async fn event(&mut self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
+        let seen = changes.iter().filter(|change| {
+            let path = change.kv.as_ref().and_then(|pair| Path::of_key(&pair.key));
+            path.is_some_and(|path| self.sees(&path))
+        });
+        let seen: Vec<&mvccpb::Event> = seen.collect();
+        let Some(revision) = seen.first().map(|change| revision(change)) else { return Some(None) };
+        let before = |change: &mvccpb::Event| Node::of_pair(change.prev_kv.as_ref()?);
+        let puts = seen.iter().filter(|change| !is_delete(change));
+        for put in puts {
+            let Some(node) = put.kv.as_ref().and_then(Node::of_pair) else { continue };
+            if !node.action.is_silent() {
+                let prev = before(put);
+                return Some(Some(Event { action: node.action, node, prev, revision }));
+            }
+        }
+        let Some(deleted) = seen.iter().find(|change| is_delete(change)) else { return Some(None) };
+        let update = state_at(&self.node, revision).await;
+        update.view.keyspace.readable(revision).ok()?;
+        let Some(deletion) = Deletion::at(&update.view.keyspace, revision) else {
+            // A lease has deleted the key.
+            let prev = before(deleted);
+            let node = prev.clone().or_else(|| {
+                let path = Path::of_key(&deleted.kv.as_ref()?.key)?;
+                Some(Node { path, ..Node::root() })
+            });
+            return Some(node.map(|node| Event { action: Action::Expire, node, prev, revision }));
+        };
+        if deletion.action == Action::Expire && deletion.path.is_within(&self.path) {
+            // The watcher already got an event when the directory expired.
+            return Some(None);
+        }
+        let is_own =
+            |change: &&&mvccpb::Event| change.kv.as_ref().is_some_and(|pair| pair.key == deletion.path.key());
+        let node =
+            seen.iter().find(is_own).and_then(|change| before(change)).unwrap_or_else(|| deletion.node());
+        Some(Some(Event { action: deletion.action, prev: Some(node.clone()), node, revision }))
+    }
+}
+
+pub fn revision(change: &mvccpb::Event) -> i64 {
+    change.kv.as_ref().map_or(0, |pair| pair.mod_revision)
+}
+
+pub fn is_delete(change: &mvccpb::Event) -> bool {
+    change.r#type == i32::from(EventType::Delete)
+}
+
+/// A state that contains this revision.
+pub async fn state_at(node: &Session, revision: i64) -> Arc<StateUpdate> {
+    loop {
+        let update = node.latest();
+        if update.view.keyspace.revision() >= revision {
+            return update;
+        }
+        tokio::time::sleep(PUBLISH_PAUSE).await;
+    }
+}

@@ -1,0 +1,65 @@
+//! The body of a peer's request as a byte stream. Each read has the read timeout, as in etcd.
+use crate::protocol::read_to_end::ReadToEnd;
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub struct Reader {
+    body: ReadToEnd,
+    read: BytesMut,
+    silence_max: Duration,
+}
+
+impl Reader {
+    pub fn new(body: ReadToEnd, silence_max: Duration) -> Reader {
+        Reader { body, read: BytesMut::new(), silence_max }
+    }
+
+    /// `None` if the body breaks, stalls, or has more than `bytes_max`.
+    pub async fn whole(mut self, bytes_max: usize) -> Option<Bytes> {
+        let mut whole = BytesMut::new();
+        while let Some(bytes) = self.next().await.ok()? {
+            if whole.len() + bytes.len() > bytes_max {
+                return None;
+            }
+            whole.extend_from_slice(&bytes);
+        }
+        Some(whole.freeze())
+    }
+
+    /// The next bytes; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        if !self.read.is_empty() {
+            return Ok(Some(self.read.split().freeze()));
+        }
+        loop {
+            match timeout(self.silence_max, self.body.frame()).await {
+                Err(_) => return Err("i/o timeout".to_string()),
+                Ok(None) => return Ok(None),
+                Ok(Some(Err(_))) => return Err("unexpected EOF".to_string()),
+                Ok(Some(Ok(frame))) => {
+                    if let Ok(data) = frame.into_data()
+                        && !data.is_empty()
+                    {
+                        return Ok(Some(data));
+                    }
+                }
+            }
+        }
+    }
+
+    pub async fn exactly(&mut self, len: usize) -> Result<Bytes, String> {
+        while self.read.len() < len {
+            let before = std::mem::take(&mut self.read);
+            let more = self.next().await?;
+            self.read = before;
+            match more {
+                Some(more) => self.read.extend_from_slice(&more),
+                None if self.read.is_empty() => return Err("EOF".to_string()),
+                None => return Err("unexpected EOF".to_string()),
+            }
+        }
+        Ok(self.read.split_to(len).freeze())
+    }
+}

@@ -1,0 +1,313 @@
+//! An HTTP/1.1 connection to a peer.
+use super::headers::Identity;
+use crate::transport::{
+    forward_proxy::{Proxies, Proxy},
+    socket::{self, Budget, Options, Stream},
+    tls::{self, Tls},
+};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, header};
+use http_body_util::Full;
+use hyper::{
+    body::Incoming,
+    client::conn::http1::{self, SendRequest},
+};
+use hyper_util::rt::TokioIo;
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::AbortHandle,
+    time::timeout,
+};
+
+#[derive(Debug)]
+pub enum ConnectionError {
+    /// The URL is invalid.
+    Url(String),
+    Io(io::Error),
+    /// The certificates for this connection cannot be read.
+    Tls(String),
+    Http(hyper::Error),
+    Timeout,
+}
+
+impl fmt::Display for ConnectionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ConnectionError::Url(url) => write!(f, "invalid peer URL {url}"),
+            ConnectionError::Io(error) => write!(f, "{}", tls::go_text(error)),
+            ConnectionError::Tls(error) => write!(f, "{error}"),
+            ConnectionError::Http(error) => write!(f, "{error}"),
+            ConnectionError::Timeout => write!(f, "timed out"),
+        }
+    }
+}
+
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> ConnectionError {
+        ConnectionError::Io(error)
+    }
+}
+
+impl From<hyper::Error> for ConnectionError {
+    fn from(error: hyper::Error) -> ConnectionError {
+        ConnectionError::Http(error)
+    }
+}
+
+/// A connection to a peer. Dropping it closes it, also with a request in flight.
+pub struct Connection {
+    http: Http,
+    slot: Option<Slot>,
+}
+
+struct Http {
+    requests: SendRequest<Full<Bytes>>,
+    route: Route,
+    _task: AbortOnDrop,
+}
+
+/// The connections for calls, by peer URL. Clients decide how many calls there are, so their connections need a limit.
+#[derive(Clone)]
+pub struct Pools {
+    capacity: usize,
+    by_url: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
+}
+
+/// Busy and idle connections together never exceed the capacity.
+struct Pool {
+    /// A permit for each busy connection.
+    slots: Arc<Semaphore>,
+    /// Oldest first.
+    idle: Mutex<Vec<(Http, Instant)>>,
+}
+
+struct Slot {
+    pool: Arc<Pool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Pools {
+    pub fn new(capacity: usize) -> Pools {
+        Pools { capacity, by_url: Arc::default() }
+    }
+
+    async fn slot(&self, url: &str) -> Slot {
+        let pool = {
+            let mut by_url = self.by_url.lock().unwrap_or_else(PoisonError::into_inner);
+            by_url.retain(|_, pool| !pool.idle().is_empty() || Arc::strong_count(pool) > 1);
+            let new = || Pool { slots: Arc::new(Semaphore::new(self.capacity)), idle: Mutex::default() };
+            by_url.entry(url.to_string()).or_insert_with(|| Arc::new(new())).clone()
+        };
+        let permit = pool.slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+        Slot { pool, _permit: permit }
+    }
+}
+
+impl Pool {
+    /// The idle connections that are young enough: etcd closes a connection that was idle for [`TIMEOUT`].
+    fn idle(&self) -> MutexGuard<'_, Vec<(Http, Instant)>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let expired = idle.partition_point(|(_, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
+        idle.drain(..expired);
+        idle
+    }
+
+    fn take_newest(&self) -> Option<Http> {
+        self.idle().pop().map(|(http, _)| http)
+    }
+}
+
+/// Where the requests of a connection go.
+pub struct Route {
+    /// The peer's `Host` header.
+    host: HeaderValue,
+    /// The proxy that forwards plain requests. It needs the whole URL in each.
+    relay: Option<&'static Proxy>,
+}
+
+impl Route {
+    /// Addresses a request to this path of the peer.
+    pub fn direct<B>(&self, request: &mut Request<B>, path: &str) -> Result<(), ConnectionError> {
+        let host = self.host.to_str().unwrap_or_default();
+        let url = if self.relay.is_some() { format!("http://{host}{path}") } else { path.to_string() };
+        *request.uri_mut() = url.parse().map_err(|_| ConnectionError::Url(url))?;
+        let headers = request.headers_mut();
+        headers.insert(header::HOST, self.host.clone());
+        if let Some(credentials) = self.relay.and_then(|relay| relay.credentials.clone()) {
+            headers.insert(header::PROXY_AUTHORIZATION, credentials);
+        }
+        Ok(())
+    }
+}
+
+pub struct AbortOnDrop(pub AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Time without progress after which a connection is dead. A stream's sender writes a heartbeat three times as often.
+pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Opens connections to peers.
+#[derive(Clone)]
+pub struct Dialer {
+    /// Maximum time for a peer to accept a connection, and for its TLS handshake.
+    pub wait_max: Duration,
+    /// The TLS settings. Without them, servers are verified against the system's authorities.
+    pub tls: Option<Arc<Tls>>,
+    /// The name that the peers' certificates must contain, if it is not that of their URL.
+    pub server_name: Option<String>,
+    /// A connection without data for this long is closed.
+    pub read_timeout: Duration,
+    /// A stream whose connection takes no byte for this long is closed; the peer dials again.
+    pub write_timeout: Duration,
+    /// The source address of the connections; `None` leaves it to the kernel.
+    pub source: Option<IpAddr>,
+    pub pools: Pools,
+}
+
+/// A dialer without certificates and with the default timeouts.
+impl From<Duration> for Dialer {
+    fn from(wait_max: Duration) -> Dialer {
+        Dialer {
+            wait_max,
+            tls: None,
+            server_name: None,
+            read_timeout: TIMEOUT,
+            write_timeout: TIMEOUT,
+            source: None,
+            pools: Pools::new(Budget::installed().calls_per_peer),
+        }
+    }
+}
+
+impl Dialer {
+    /// Connects to an HTTP URL or a Unix socket, with TLS for `https` and `unixs`.
+    pub async fn dial(&self, url: &str) -> Result<(Stream, Route), ConnectionError> {
+        let bad = || ConnectionError::Url(url.to_string());
+        // Member updates store URLs as typed.
+        let url = &detcd_core::urls::normal(url);
+        let mut relay = None;
+        let (stream, host, is_secure) = if let Some((file, is_secure)) = socket::unix_path(url) {
+            (self.within(socket::dial_unix(&file)).await?, "localhost".to_string(), is_secure)
+        } else {
+            let (scheme, authority) = url.split_once("://").ok_or_else(bad)?;
+            let is_secure = scheme == "https";
+            if !is_secure && scheme != "http" {
+                return Err(bad());
+            }
+            let authority = &*socket::unescape_zone(authority.split('/').next().unwrap_or(authority));
+            let (proxies, wait_max) = (Proxies::of_environment(), self.wait_max);
+            let options = Options { source: self.source, ..Options::DEFAULT };
+            let stream = match (proxies.for_secure(authority), proxies.for_plain(authority)) {
+                (Some(proxy), _) if is_secure => {
+                    self.within(proxy.tunnel(authority, wait_max, options)).await?
+                }
+                (_, Some(proxy)) if !is_secure => relay.insert(proxy).connect(wait_max, options).await?,
+                _ => socket::dial(authority, wait_max, options).await?,
+            };
+            (Stream::Tcp(stream), socket::without_zone(authority).into_owned(), is_secure)
+        };
+        let route = Route { host: HeaderValue::try_from(&host).map_err(|_| bad())?, relay };
+        match is_secure {
+            // etcd's peers use HTTP/1.1, and name no protocol.
+            true => {
+                let name = self.server_name.as_deref().unwrap_or(&host);
+                Ok((self.within(self.tls_client()?.connect(name, &[], stream)).await?, route))
+            }
+            false => Ok((stream, route)),
+        }
+    }
+
+    async fn within<T>(&self, work: impl Future<Output = io::Result<T>>) -> Result<T, ConnectionError> {
+        Ok(timeout(self.wait_max, work).await.map_err(|_| ConnectionError::Timeout)??)
+    }
+
+    fn tls_client(&self) -> Result<tls::Client, ConnectionError> {
+        static SYSTEM: OnceLock<Result<tls::Client, String>> = OnceLock::new();
+        let client = match &self.tls {
+            Some(tls) => tls.client(),
+            None => SYSTEM.get_or_init(|| tls::Client::open(&tls::ClientFiles::default())).clone(),
+        };
+        client.map_err(ConnectionError::Tls)
+    }
+}
+
+impl Connection {
+    /// Opens a new connection for a call. Waits while the peer has its limit of connections for calls.
+    pub async fn open(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        Connection::dial(url, dialer, Connection::slot(url, dialer).await?).await
+    }
+
+    /// Like [`Connection::open`], but prefers an idle connection. The peer may be closing that, so the call must be
+    /// safe to repeat.
+    pub async fn reuse(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        let slot = Connection::slot(url, dialer).await?;
+        while let Some(mut http) = slot.pool.take_newest() {
+            if http.requests.ready().await.is_ok() {
+                return Ok(Connection { http, slot: Some(slot) });
+            }
+        }
+        Connection::dial(url, dialer, slot).await
+    }
+
+    /// Leaves the connection to the next [`Connection::reuse`]. Its response must have been read.
+    pub fn keep(self) {
+        if let Some(slot) = self.slot {
+            slot.pool.idle().push((self.http, Instant::now()));
+        }
+    }
+
+    async fn slot(url: &str, dialer: &Dialer) -> Result<Slot, ConnectionError> {
+        timeout(dialer.read_timeout, dialer.pools.slot(url)).await.map_err(|_| ConnectionError::Timeout)
+    }
+
+    async fn dial(url: &str, dialer: &Dialer, slot: Slot) -> Result<Connection, ConnectionError> {
+        slot.pool.idle().truncate(slot.pool.slots.available_permits());
+        Ok(Connection { slot: Some(slot), ..Connection::open_link(url, dialer).await? })
+    }
+
+    /// Opens a connection for Raft messages or probes. It never waits for calls: the number of peers bounds such links.
+    pub async fn open_link(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+        let (stream, route) = dialer.dial(url).await?;
+        let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // `request` reports the end of the connection.
+        let task = tokio::spawn(async move { connection.await.ok() }).abort_handle();
+        Ok(Connection { http: Http { requests, route, _task: AbortOnDrop(task) }, slot: None })
+    }
+
+    pub async fn is_usable(&mut self) -> bool {
+        self.http.requests.ready().await.is_ok()
+    }
+
+    pub async fn request(
+        &mut self,
+        us: &Identity,
+        method: Method,
+        path: &str,
+        extra: &[(header::HeaderName, HeaderValue)],
+        body: Bytes,
+        wait_max: Duration,
+    ) -> Result<Response<Incoming>, ConnectionError> {
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = method;
+        *request.headers_mut() = us.headers();
+        self.http.route.direct(&mut request, path)?;
+        for (name, value) in extra {
+            request.headers_mut().insert(name.clone(), value.clone());
+        }
+        Ok(timeout(wait_max, self.http.requests.send_request(request))
+            .await
+            .map_err(|_| ConnectionError::Timeout)??)
+    }
+}

@@ -1,0 +1,171 @@
+//! The driver's [`Net`](detcd_driver::Net): its [`Transport`] on HTTP connections, and calls and snapshots beside it.
+use super::{
+    call,
+    client::{AbortOnDrop, Connection, ConnectionError, Dialer},
+    headers::Identity,
+    placement::Threads,
+    upload,
+    wire::HttpWire,
+};
+use detcd_core::{Member, MemberId, Span, checkpoint::Beginning};
+use detcd_driver::{
+    Arrival, CallFailed, Inbound, PeerAnswer, PeerCall, StreamFailed,
+    observe::meters::LinkMeters,
+    runtime::pipe::PipeOut,
+    transport::{Settings, Transport},
+};
+use detcd_proto::raftpb;
+use std::{
+    future::poll_fn,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::sync::{Notify, mpsc};
+
+/// Snapshot streams queued for the driver.
+const SNAPSHOTS_MAX: usize = 8;
+
+/// The links to all peers. Cheap to clone; `shutdown` closes them.
+#[derive(Clone)]
+pub struct Net(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    identity: Identity,
+    dialer: Dialer,
+    pub threads: Threads,
+    transport: Mutex<Transport<HttpWire>>,
+    /// The queue of arrivals is no longer full.
+    pub has_room: Notify,
+    snapshots: mpsc::Sender<Inbound>,
+    arrived_snapshots: tokio::sync::Mutex<mpsc::Receiver<Inbound>>,
+}
+
+impl Net {
+    pub fn new(identity: Identity, dialer: impl Into<Dialer>, threads: Threads) -> Net {
+        let dialer = dialer.into();
+        let span = |timeout: Duration| Span(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+        let settings = Settings {
+            read_timeout: span(dialer.read_timeout),
+            write_timeout: span(dialer.write_timeout),
+            ..Settings::default()
+        };
+        let (snapshots, arrived_snapshots) = mpsc::channel(SNAPSHOTS_MAX);
+        Net(Arc::new_cyclic(|shared| Shared {
+            transport: Mutex::new(Transport::new(identity.member, settings, HttpWire::new(shared.clone()))),
+            identity,
+            dialer,
+            threads,
+            has_room: Notify::new(),
+            snapshots,
+            arrived_snapshots: arrived_snapshots.into(),
+        }))
+    }
+
+    /// The counters of each peer, ascending by ID, and whether a stream from it is open.
+    pub fn links(&self) -> Vec<(MemberId, Arc<LinkMeters>, bool)> {
+        self.transport().links().collect()
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.0.identity
+    }
+
+    pub fn member(&self) -> MemberId {
+        self.0.identity.member
+    }
+
+    pub fn shutdown(&self) {
+        self.transport().shutdown();
+    }
+
+    pub(super) fn transport(&self) -> MutexGuard<'_, Transport<HttpWire>> {
+        self.0.transport.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn dialer(&self) -> &Dialer {
+        &self.0.dialer
+    }
+
+    /// Opens a connection for a stream, a post or a probe.
+    pub(super) async fn connect(&self, url: &str) -> Result<Connection, ConnectionError> {
+        Connection::open_link(url, self.dialer()).await
+    }
+
+    /// A request without a response for this long fails.
+    pub(super) fn read_timeout(&self) -> Duration {
+        self.0.dialer.read_timeout
+    }
+
+    pub(super) fn url(&self, peer: MemberId) -> Option<String> {
+        self.transport().url(peer).map(str::to_owned)
+    }
+
+    pub(super) fn meters(&self, peer: MemberId) -> Option<Arc<LinkMeters>> {
+        self.transport().links().find_map(|(id, meters, _)| (id == peer).then_some(meters))
+    }
+
+    /// Waits while the driver's queue is full. The sender's queue then fills, and drops messages.
+    pub(super) async fn room(&self) {
+        while self.transport().wire().is_full() {
+            // Created before the second check, so that it cannot miss the notification.
+            let has_room = self.0.has_room.notified();
+            if self.transport().wire().is_full() {
+                has_room.await;
+            }
+        }
+    }
+
+    /// Passes a snapshot stream to the driver; false if too many are waiting.
+    pub(super) fn deliver_snapshot(&self, snapshot: Inbound) -> bool {
+        self.0.snapshots.try_send(snapshot).is_ok()
+    }
+
+    /// Runs a request on a serving thread, since the caller's thread may have no I/O driver. The request ends, and its
+    /// connection closes, if the caller is cancelled.
+    async fn on_serving_thread<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self.0.threads.serving.spawn(request);
+        let _abort = AbortOnDrop(task.abort_handle());
+        task.await.ok()
+    }
+}
+
+impl detcd_driver::Net for Net {
+    fn set_peers(&self, members: &[Member], removed: &[MemberId]) {
+        self.transport().set_peers(members, removed);
+    }
+
+    fn send(&self, message: Box<raftpb::Message>) {
+        self.transport().send(message);
+    }
+
+    async fn recv(&self) -> Arrival {
+        poll_fn(|context| self.transport().wire().poll_arrival(context, &self.0.has_room)).await
+    }
+
+    async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
+        let net = self.clone();
+        let response = self.on_serving_thread(async move { call::call(&net, to, call).await });
+        response.await.unwrap_or(Err(CallFailed::Unreachable))
+    }
+
+    async fn stream_to(
+        &self,
+        message: raftpb::Message,
+        skipped: Beginning,
+        body: PipeOut,
+    ) -> Result<(), StreamFailed> {
+        let sent = self.on_serving_thread(upload::send(self.clone(), message, skipped, body));
+        sent.await.unwrap_or(Err(StreamFailed::Broken))
+    }
+
+    async fn next_stream(&self) -> Inbound {
+        match self.0.arrived_snapshots.lock().await.recv().await {
+            Some(snapshot) => snapshot,
+            // The sender lives as long as `self`.
+            None => std::future::pending().await,
+        }
+    }
+}

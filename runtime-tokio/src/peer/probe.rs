@@ -1,0 +1,129 @@
+//! Measures the round-trip time to a peer and the difference of the wall clocks, for metrics and warnings. No decision
+//! depends on them.
+use super::{client::Connection, links::Net};
+use crate::{process::clock, warn_throttled};
+use bytes::Bytes;
+use chrono::DateTime;
+use detcd_core::{MemberId, Span};
+use detcd_driver::observe::meters::LinkMeters;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use serde::Deserialize;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::time::{sleep, timeout};
+
+/// The time between two probes, as in etcd: a second less than a stream may be silent.
+const INTERVAL: Duration = Duration::from_secs(4);
+/// etcd warns of a larger clock drift, at this interval.
+const DRIFT_MAX: Duration = Duration::from_secs(1);
+const DRIFT_WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum size of a response in bytes.
+const RESPONSE_BYTES_MAX: usize = 4096;
+/// etcd's name for the connections that it probes.
+const ROUND_TRIPPER: &str = "ROUND_TRIPPER_RAFT_MESSAGE";
+
+#[derive(Deserialize)]
+struct Health {
+    #[serde(rename = "Now")]
+    now: String,
+}
+
+struct Sample {
+    rtt: Duration,
+    drift: Option<Duration>,
+}
+
+/// Probes the peer periodically, forever.
+pub async fn probe(net: Net, peer: MemberId, meters: Arc<LinkMeters>) {
+    let (mut kept, mut rtt, mut next_warning) = (None, Duration::ZERO, Instant::now());
+    loop {
+        sleep(INTERVAL).await;
+        match measure(&net, peer, &mut kept).await {
+            Ok(sample) => {
+                rtt = sample.rtt;
+                meters.round_trip.observe(Span(u64::try_from(rtt.as_nanos()).unwrap_or(u64::MAX)));
+                if let Some(drift) = sample.drift.filter(|_| next_warning <= Instant::now()) {
+                    next_warning = Instant::now() + DRIFT_WARNING_INTERVAL;
+                    warn_throttled!(
+                        "round-tripper-name" = ROUND_TRIPPER,
+                        "remote-peer-id" = %peer,
+                        "clock-drift" = ?drift,
+                        ?rtt,
+                        "prober found high clock drift"
+                    );
+                }
+            }
+            Err(error) => warn_throttled!(
+                "round-tripper-name" = ROUND_TRIPPER,
+                "remote-peer-id" = %peer,
+                ?rtt,
+                error,
+                "prober detected unhealthy status"
+            ),
+        }
+    }
+}
+
+async fn measure(net: &Net, peer: MemberId, kept: &mut Option<Connection>) -> Result<Sample, String> {
+    let usable = match kept.take() {
+        Some(mut connection) => connection.is_usable().await.then_some(connection),
+        None => None,
+    };
+    let mut connection = match usable {
+        Some(connection) => connection,
+        None => net.connect(&net.url(peer).ok_or("the peer has no URL")?).await.map_err(text)?,
+    };
+    let (begun, sent_nanos) = (Instant::now(), clock::wall_nanos());
+    let response = connection.request(
+        net.identity(),
+        Method::GET,
+        "/raft/probing",
+        &[],
+        Bytes::new(),
+        net.read_timeout(),
+    );
+    let response = response.await.map_err(text)?;
+    let rtt = begun.elapsed();
+    if response.status() != StatusCode::OK {
+        return Err(format!("got unexpected HTTP status code {}", response.status()));
+    }
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
+    let body = timeout(net.read_timeout(), body).await.map_err(text)?.map_err(text)?.to_bytes();
+    *kept = Some(connection);
+    Ok(Sample { rtt, drift: high_drift(&body, sent_nanos, rtt) })
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+/// How far the peer's clock is behind, if that exceeds [`DRIFT_MAX`] whatever part of the round trip each direction took. A
+/// peer whose clock is ahead gives the warning itself.
+fn high_drift(body: &[u8], sent_nanos: u64, rtt: Duration) -> Option<Duration> {
+    let Health { now } = serde_json::from_slice(body).ok()?;
+    let peer_nanos = u64::try_from(DateTime::parse_from_rfc3339(&now).ok()?.timestamp_nanos_opt()?).ok()?;
+    let at_least = Duration::from_nanos(sent_nanos.checked_sub(peer_nanos)?);
+    (at_least > DRIFT_MAX).then(|| at_least + rtt / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_is_behind_is_high_drift_and_a_slow_probe_is_not() {
+        let drift = |now: &str, rtt_ms| {
+            let body = format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n");
+            high_drift(body.as_bytes(), 10_000_000_000, Duration::from_millis(rtt_ms))
+                .map(|it| it.as_millis())
+        };
+        assert_eq!(drift("1970-01-01T00:00:08.5Z", 200), Some(1600));
+        assert_eq!(drift("1970-01-01T02:00:07+02:00", 0), Some(3000));
+        assert_eq!(drift("1970-01-01T00:00:09.5Z", 4000), None);
+        assert_eq!(drift("1970-01-01T00:01:00Z", 0), None);
+        assert_eq!(drift("yesterday", 0), None);
+    }
+}

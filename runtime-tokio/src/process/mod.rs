@@ -1,0 +1,22 @@
+//! Process-wide services: clocks, threads, logging, memory, profiling and file reloading.
+pub mod arguments;
+pub mod clock;
+pub mod free_lists;
+pub(crate) mod handoff;
+pub mod log;
+pub mod memory;
+pub(crate) mod passwords;
+pub mod profile;
+pub mod recorder;
+pub(crate) mod relay;
+pub mod reload;
+pub(crate) mod seeded_bugs;
+pub(crate) mod steps;
+pub mod stop;
+pub mod threads;
+pub mod workers;
+
+use std::pin::Pin;
+
+/// A boxed future. The box compiles the code behind it once, with this crate, instead of with every caller.
+pub type Running<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -1,0 +1,266 @@
+//! Keys and certificates in files that can change while the member runs.
+use crate::process::{clock, log::log};
+use detcd_driver::Level;
+use std::{
+    collections::BTreeMap,
+    fmt, fs, io,
+    os::unix::fs::MetadataExt as _,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread,
+    time::Duration,
+};
+use tokio::sync::oneshot;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const DAY_SECS: u64 = 24 * 60 * 60;
+/// Days before the end of validity at which the log warns.
+const WARNINGS: [u64; 3] = [30, 7, 1];
+
+/// The content of some files, read by a function.
+pub struct FromFiles<T, E> {
+    files: Vec<PathBuf>,
+    read: Box<dyn Fn() -> Result<T, E> + Send + Sync>,
+    current: RwLock<Arc<T>>,
+    last: Mutex<Attempt<E>>,
+}
+
+/// Device, inode, length and time of the last change, after following symbolic links: Kubernetes replaces a secret by
+/// changing a link above its files. `None` for a missing file.
+type Stamp = Option<(u64, u64, u64, i64, i64)>;
+
+/// The last attempt to read the files.
+struct Attempt<E> {
+    /// The stamps of the files, taken before reading, so that a later change is noticed.
+    stamps: Vec<Stamp>,
+    error: Option<E>,
+    /// Number of attempts with this error.
+    failures: u64,
+}
+
+/// The result of looking at the files again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reloaded<E> {
+    Unchanged,
+    Changed,
+    /// The files cannot be used; the old content stays. Reported once per error.
+    Failed(E),
+}
+
+fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
+    let stamp = |path: &PathBuf| {
+        let file = fs::metadata(path).ok()?;
+        Some((file.dev(), file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
+    };
+    files.iter().map(stamp).collect()
+}
+
+impl<T, E: Clone + PartialEq> FromFiles<T, E> {
+    pub fn open(
+        files: Vec<PathBuf>,
+        read: impl Fn() -> Result<T, E> + Send + Sync + 'static,
+    ) -> Result<FromFiles<T, E>, E> {
+        let last = Mutex::new(Attempt { stamps: stamps(&files), error: None, failures: 0 });
+        let current = RwLock::new(Arc::new(read()?));
+        Ok(FromFiles { files, read: Box::new(read), current, last })
+    }
+
+    pub fn current(&self) -> Arc<T> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reads the files again if they changed, if the last attempt failed, or if `is_forced`. An error is reported when it
+    /// repeats: a certificate and its key are replaced one after the other.
+    pub fn reload(&self, is_forced: bool) -> Reloaded<E> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let stamps = stamps(&self.files);
+        if !is_forced && last.error.is_none() && last.stamps == stamps {
+            return Reloaded::Unchanged;
+        }
+        last.stamps = stamps;
+        match (self.read)() {
+            Ok(new) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+                (last.error, last.failures) = (None, 0);
+                Reloaded::Changed
+            }
+            Err(error) => {
+                let is_known = last.error.as_ref() == Some(&error);
+                last.failures = if is_known { last.failures + 1 } else { 1 };
+                last.error = Some(error.clone());
+                if is_forced || last.failures == 2 { Reloaded::Failed(error) } else { Reloaded::Unchanged }
+            }
+        }
+    }
+
+    /// Like [`FromFiles::reload`], and logs the result. `name`: the content, such as "the keys of signed tokens".
+    pub fn reload_and_log(&self, is_forced: bool, name: &str)
+    where
+        E: fmt::Display,
+    {
+        match self.reload(is_forced) {
+            Reloaded::Unchanged => {}
+            Reloaded::Changed => log(Level::Info, format_args!("reloaded {name}")),
+            Reloaded::Failed(error) => {
+                log(Level::Error, format_args!("failed to reload {name}; keeping the old: {error}"));
+            }
+        }
+    }
+}
+
+/// The end of validity of a file's certificate; of a bundle, the earliest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    pub file: String,
+    /// Seconds since 1970.
+    pub at_secs: u64,
+}
+
+/// Keys or certificates that a [`Reloader`] keeps current.
+pub trait Reload: Send + Sync {
+    /// Reads the files if they changed or if `is_forced`. Keeps the old content if the new is invalid, and logs it.
+    fn reload(&self, is_forced: bool);
+
+    fn expiries(&self) -> Vec<Expiry> {
+        Vec::new()
+    }
+}
+
+/// Looks for changes every second, on a thread of its own that ends on drop. The thread answers a request once it has
+/// reloaded.
+pub struct Reloader(mpsc::Sender<oneshot::Sender<()>>);
+
+impl Reloader {
+    pub fn start(items: Vec<Arc<dyn Reload>>) -> io::Result<Reloader> {
+        let (sender, requests) = mpsc::channel::<oneshot::Sender<()>>();
+        thread::Builder::new().name("reload".to_string()).spawn(move || {
+            let mut warned = BTreeMap::new();
+            loop {
+                warn_of_expiry(&items, &mut warned, clock::wall_nanos() / 1_000_000_000);
+                let request = match requests.recv_timeout(INTERVAL) {
+                    Ok(request) => Some(request),
+                    Err(RecvTimeoutError::Timeout) => None,
+                    Err(RecvTimeoutError::Disconnected) => return,
+                };
+                items.iter().for_each(|item| item.reload(request.is_some()));
+                if let Some(request) = request {
+                    // The caller may have gone.
+                    request.send(()).ok();
+                }
+            }
+        })?;
+        Ok(Reloader(sender))
+    }
+
+    /// Reads all files again, as after SIGHUP.
+    pub async fn reload_all(&self) {
+        let (request, done) = oneshot::channel();
+        // The thread lives as long as `self`.
+        self.0.send(request).ok();
+        done.await.ok();
+    }
+}
+
+/// Warns of certificates that expire soon. `warned`: the number of warnings given so far for a file's certificate.
+fn warn_of_expiry(items: &[Arc<dyn Reload>], warned: &mut BTreeMap<(String, u64), usize>, now_secs: u64) {
+    for Expiry { file, at_secs } in items.iter().flat_map(|item| item.expiries()) {
+        let left_secs = at_secs.saturating_sub(now_secs);
+        let is_expired = left_secs == 0;
+        let due =
+            WARNINGS.iter().filter(|days| left_secs <= **days * DAY_SECS).count() + usize::from(is_expired);
+        let given = warned.entry((file.clone(), at_secs)).or_default();
+        if due > *given {
+            *given = due;
+            let at = clock::rfc3339(at_secs.saturating_mul(1_000_000_000), 1);
+            match is_expired {
+                true => log(Level::Error, format_args!("the certificate in {file} has expired at {at}")),
+                false => log(
+                    Level::Warn,
+                    format_args!(
+                        "the certificate in {file} expires in {} days, at {at}",
+                        left_secs / DAY_SECS
+                    ),
+                ),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Folder;
+    use std::{os::unix::fs::symlink, path::Path};
+
+    struct Expiring(u64);
+
+    impl Reload for Expiring {
+        fn reload(&self, _: bool) {}
+
+        fn expiries(&self) -> Vec<Expiry> {
+            vec![Expiry { file: "a.pem".to_string(), at_secs: self.0 }]
+        }
+    }
+
+    fn replace(path: &Path, content: &str) {
+        // The new file has another inode, whatever the resolution of its times.
+        let new = path.with_extension("new");
+        fs::write(&new, content).unwrap();
+        fs::rename(&new, path).unwrap();
+    }
+
+    #[test]
+    fn changed_files_are_read_again_and_unusable_ones_keep_the_old_content() {
+        let folder = Folder::new("reload");
+        let path = |name: &str| folder.path().join(name);
+        for version in ["1", "2"] {
+            fs::create_dir(path(version)).unwrap();
+            fs::write(path(version).join("number"), version).unwrap();
+        }
+        symlink("1", path("data")).unwrap();
+        let file = path("data/number");
+        let read = {
+            let file = file.clone();
+            move || {
+                fs::read_to_string(&file)
+                    .unwrap_or_default()
+                    .parse::<u32>()
+                    .map_err(|error| error.to_string())
+            }
+        };
+        let number = FromFiles::open(vec![file.clone()], read).unwrap();
+        assert_eq!((*number.current(), number.reload(false)), (1, Reloaded::Unchanged));
+        // The layout of a Kubernetes secret.
+        symlink("2", path("new")).unwrap();
+        fs::rename(path("new"), path("data")).unwrap();
+        assert_eq!((number.reload(false), *number.current()), (Reloaded::Changed, 2));
+
+        replace(&file, "x");
+        let failed = Reloaded::Failed("invalid digit found in string".to_string());
+        assert_eq!(number.reload(false), Reloaded::Unchanged, "the next attempt may succeed");
+        assert_eq!(number.reload(false), failed);
+        assert_eq!(number.reload(false), Reloaded::Unchanged, "reported once");
+        assert_eq!((number.reload(true), *number.current()), (failed, 2));
+        replace(&file, "3");
+        assert_eq!((number.reload(false), *number.current()), (Reloaded::Changed, 3));
+    }
+
+    #[test]
+    fn the_log_warns_thirty_days_seven_days_and_one_day_before_the_end() {
+        let items: Vec<Arc<dyn Reload>> = vec![Arc::new(Expiring(100 * DAY_SECS))];
+        let mut warned = BTreeMap::new();
+        let mut warnings = Vec::new();
+        for day in 0..=100 {
+            let count = |warned: &BTreeMap<_, usize>| warned.values().sum::<usize>();
+            let before = count(&warned);
+            warn_of_expiry(&items, &mut warned, day * DAY_SECS);
+            if count(&warned) > before {
+                warnings.push(day);
+            }
+        }
+        assert_eq!(warnings, [70, 93, 99, 100]);
+    }
+}

@@ -1,0 +1,153 @@
+//! Threads: reactors serve client connections, the consensus thread runs the core and the peer links, and tasks that may
+//! block, such as the WAL writer, have dedicated threads. `workers` has the threads for heavy requests.
+//!
+//! Each reactor is a single-threaded runtime. Measurements showed it faster than tokio's work stealing.
+use crate::process::{log::fatal, relay::Relay};
+use detcd_driver::Fault;
+use std::{
+    future::{Future, pending},
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::Waker,
+    thread,
+    time::Duration,
+};
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::oneshot,
+    time::sleep,
+};
+
+static TIDY: OnceLock<fn()> = OnceLock::new();
+const TIDY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Every thread that starts after this calls `tidy` periodically, between its tasks. An allocator keeps free memory for each
+/// thread, and only the thread itself can give it back.
+pub fn tidy_with(tidy: fn()) {
+    TIDY.set(tidy).expect("a program says this once");
+}
+
+/// Calls the function of [`tidy_with`] periodically on the current thread. Never ends.
+pub async fn keep_tidy() {
+    let Some(tidy) = TIDY.get() else { return pending().await };
+    loop {
+        sleep(TIDY_INTERVAL).await;
+        tidy();
+    }
+}
+
+/// The threads that carry connections. They end on drop.
+pub struct Reactors {
+    handles: Vec<Handle>,
+    relays: Vec<Arc<Relay>>,
+    next: AtomicUsize,
+    /// Started on first use: a proxy has no core.
+    consensus: OnceLock<(Handle, oneshot::Sender<()>)>,
+    _stop: Vec<oneshot::Sender<()>>,
+}
+
+impl Reactors {
+    /// Half of the cores, at most four: the log writer and other tasks that may block have threads of their own.
+    pub fn count_for_this_machine() -> usize {
+        thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 4))
+    }
+
+    pub fn start(count: usize) -> io::Result<Reactors> {
+        let started = (0..count.max(1)).map(|number| start_reactor(format!("reactor-{number}")));
+        let (handles, stops) = started.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
+        let relays: Vec<Arc<Relay>> = handles.iter().map(|_| Arc::default()).collect();
+        for (handle, relay) in handles.iter().zip(&relays) {
+            handle.spawn(relay.clone().run());
+        }
+        Ok(Reactors { handles, relays, next: AtomicUsize::new(0), consensus: OnceLock::new(), _stop: stops })
+    }
+
+    /// The thread of the core and the peer links. No client connection is served on it, at any number of CPUs.
+    pub fn consensus(&self) -> &Handle {
+        let start = || {
+            start_reactor("consensus".to_string())
+                .unwrap_or_else(|error| fatal(&Fault(format!("cannot start the thread consensus: {error}"))))
+        };
+        &self.consensus.get_or_init(start).0
+    }
+
+    /// Wakes tasks of the reactors from another thread, and empties `wakers`.
+    pub fn wake_together(&self, wakers: &mut Vec<Waker>) {
+        match &self.relays[..] {
+            [only] if wakers.len() > 1 => only.wake_all(wakers.drain(..)),
+            // A waker does not tell its reactor. With several reactors there are idle cores, so none is preempted.
+            _ => wakers.drain(..).for_each(Waker::wake),
+        }
+    }
+
+    /// The next reactor, round robin.
+    pub fn pick(&self) -> &Handle {
+        let number = self.next.fetch_add(1, Ordering::Relaxed) % self.handles.len();
+        self.handles.get(number).expect("a remainder is below the length, and there is at least one reactor")
+    }
+
+    pub fn first(&self) -> &Handle {
+        self.handles.first().expect("there is at least one reactor")
+    }
+}
+
+/// Starts a single-threaded runtime with sockets and timers. The thread exits when the sender is dropped.
+pub(crate) fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender<()>)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    runtime.spawn(keep_tidy());
+    let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
+    thread::Builder::new().name(name).spawn(move || {
+        // An error means that the sender was dropped.
+        runtime.block_on(stopped).ok();
+        // Does not wait for a hanging name lookup.
+        runtime.shutdown_background();
+    })?;
+    Ok((handle, stop))
+}
+
+/// Runs a task on a dedicated thread.
+pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_time().build()?;
+    runtime.spawn(keep_tidy());
+    thread::Builder::new().name(name.to_string()).spawn(move || runtime.block_on(task))?;
+    Ok(())
+}
+
+/// Lets the other threads go before this one. It still gets a tenth of a busy core, so its work ends.
+pub fn lower_priority() {
+    // A unit with `SystemCallFilter=~@resources` ends a process for this call. Outside Linux it would lower all threads.
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return };
+    let is_filtered = status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]));
+    if !(is_filtered && std::env::var_os("INVOCATION_ID").is_some()) {
+        // If it fails, requests are only a little slower.
+        rustix::process::nice(10).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[test]
+    fn tasks_run_on_the_chosen_thread() {
+        let reactors = Reactors::start(2).unwrap();
+        let (sender, receiver) = mpsc::channel();
+        for handle in [reactors.pick(), reactors.pick(), reactors.first(), reactors.consensus()] {
+            let sender = sender.clone();
+            handle.spawn(async move { sender.send(thread::current().name().map(str::to_string)).unwrap() });
+        }
+        let say_pinned = sender.clone();
+        pinned("alone", async move {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            say_pinned.send(thread::current().name().map(str::to_string)).unwrap();
+        })
+        .unwrap();
+        let mut names: Vec<_> = (0..5).map(|_| receiver.recv().unwrap().unwrap()).collect();
+        names.sort();
+        assert_eq!(names, ["alone", "consensus", "reactor-0", "reactor-0", "reactor-1"]);
+    }
+}

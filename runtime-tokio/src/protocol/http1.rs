@@ -1,0 +1,264 @@
+//! The HTTP/1 server of every port, with the limits and timeouts of Go's `net/http` in place of hyper's.
+use crate::process::profile;
+use http::{Request, Response};
+use hyper::{
+    body::{Body, Incoming},
+    rt::{self, Timer},
+    server::conn::http1::{Builder, Connection},
+    service::Service,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use pin_project_lite::pin_project;
+use std::{
+    convert::Infallible,
+    error::Error,
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Sleep, sleep},
+};
+
+/// Maximum size of a request line and its headers in bytes, as in Go.
+const HEAD_BYTES_MAX: usize = 1024 * 1024 + 4096;
+/// Maximum number of headers. Go has no limit, but hyper allocates 64 bytes for each possible header of a request.
+const HEADERS_MAX: usize = 1024;
+/// Maximum time for which a request is still served after its client has closed the connection.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(5);
+/// Maximum time for which input is discarded after the last response, as in Go.
+const LINGER_MAX: Duration = Duration::from_millis(500);
+
+/// Maximum time for a request line and its headers.
+#[derive(Clone, Copy, Debug)]
+pub enum HeadTimeout {
+    /// An idle connection stays open.
+    FromFirstByte(Duration),
+    /// Includes the idle time before the request.
+    FromLastResponse(Duration),
+}
+
+impl HeadTimeout {
+    /// etcd's `ReadHeaderTimeout`. Some clients fail a request when they find their idle connection closed.
+    pub const CLIENTS: HeadTimeout = HeadTimeout::FromFirstByte(Duration::from_secs(5 * 60));
+    /// etcd waits 5 s. Members keep idle connections for forwarded calls.
+    pub const PEERS: HeadTimeout = HeadTimeout::FromLastResponse(Duration::from_secs(30));
+}
+
+/// Serves a connection while the result is polled.
+pub fn connection<C, S, B>(
+    stream: C,
+    timeout: HeadTimeout,
+    service: S,
+) -> Connection<TokioIo<Closing<C>>, Tracked<S>>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+    B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
+{
+    let progress = Arc::new(Progress::default());
+    let mut builder = Builder::new();
+    builder
+        .title_case_headers(true)
+        .max_headers(HEADERS_MAX)
+        .max_header_size(HEAD_BYTES_MAX)
+        .max_buf_size(HEAD_BYTES_MAX);
+    match timeout {
+        HeadTimeout::FromFirstByte(time) => {
+            builder.timer(FirstByteTimer(progress.clone())).header_read_timeout(time)
+        }
+        HeadTimeout::FromLastResponse(time) => builder.timer(TokioTimer::new()).header_read_timeout(time),
+    };
+    let stream = Closing { stream, progress: progress.clone(), half_closed: None, linger: None };
+    builder.serve_connection(TokioIo::new(stream), Tracked { service, progress })
+}
+
+/// The state that the stream, the service and the timer of a connection share. One task polls all three.
+#[derive(Default)]
+struct Progress {
+    /// Bytes have arrived since hyper began to wait for a request.
+    has_input: AtomicBool,
+    /// A request runs whose response is sent even if the client has closed its half of the connection.
+    is_responding: AtomicBool,
+    /// That response is in hyper's buffer.
+    is_unflushed: AtomicBool,
+}
+
+/// A service that reports its requests to the stream.
+pub struct Tracked<S> {
+    service: S,
+    progress: Arc<Progress>,
+}
+
+impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for Tracked<S> {
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = TrackedResponse<S::Future>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        // A half-close looks like a client that has left, whose lock request or profile must end immediately.
+        let outlives_input = request.method().is_safe() && !profile::serves(request.uri().path());
+        self.progress.is_responding.store(outlives_input, Relaxed);
+        TrackedResponse { response: self.service.call(request), progress: self.progress.clone() }
+    }
+}
+
+pin_project! {
+    pub struct TrackedResponse<F> {
+        #[pin]
+        response: F,
+        progress: Arc<Progress>,
+    }
+}
+
+impl<F: Future> Future for TrackedResponse<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        let response = ready!(this.response.poll(context));
+        this.progress.is_unflushed.store(true, Relaxed);
+        this.progress.is_responding.store(false, Relaxed);
+        Poll::Ready(response)
+    }
+}
+
+/// A stream whose end loses no response.
+///
+/// `printf 'GET …' | nc` closes its half of the connection after the request. hyper then either drops the request, or,
+/// with `half_close`, never notices that the client of a watch has left. So the end of the input is only delayed.
+pub struct Closing<C> {
+    stream: C,
+    progress: Arc<Progress>,
+    /// Runs from the end of the input.
+    half_closed: Option<Pin<Box<Sleep>>>,
+    /// Runs from the first input that is discarded after the shutdown.
+    linger: Option<Pin<Box<Sleep>>>,
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for Closing<C> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Closing { stream, progress, half_closed, .. } = &mut *self;
+        if half_closed.is_none() {
+            let before = buffer.filled().len();
+            match ready!(Pin::new(stream).poll_read(context, buffer)) {
+                Ok(()) if buffer.filled().len() > before => {
+                    progress.has_input.store(true, Relaxed);
+                    return Poll::Ready(Ok(()));
+                }
+                // Go takes a missing `close_notify` as the end, too. HTTP's framing reveals a truncated request.
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Poll::Ready(Err(error)),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        let timer = half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_MAX)));
+        if progress.is_responding.load(Relaxed) || progress.is_unflushed.load(Relaxed) {
+            ready!(timer.as_mut().poll(context));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    /// hyper calls this once its own buffer is empty.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        if self.progress.is_unflushed.load(Relaxed) {
+            self.progress.is_unflushed.store(false, Relaxed);
+            if self.half_closed.is_some() {
+                context.waker().wake_by_ref();
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Closing a socket with unread input resets the connection, and a client that still sends can lose the response.
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Closing { stream, linger, .. } = &mut *self;
+        if linger.is_none() {
+            ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
+        }
+        let mut bytes = [0; 4096];
+        while linger.as_mut().is_none_or(|timer| timer.as_mut().poll(context).is_pending()) {
+            let mut discarded = ReadBuf::new(&mut bytes);
+            match Pin::new(&mut *stream).poll_read(context, &mut discarded) {
+                Poll::Ready(Ok(())) if !discarded.filled().is_empty() => {
+                    linger.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX)));
+                }
+                Poll::Pending if linger.is_some() => return Poll::Pending,
+                Poll::Ready(_) | Poll::Pending => break,
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A timer that stands still until input arrives. hyper's HTTP/1 server has one use for a timer: it starts the header
+/// timeout when it begins to wait for a request, and polls it after each incomplete read.
+struct FirstByteTimer(Arc<Progress>);
+
+impl Timer for FirstByteTimer {
+    fn sleep(&self, time: Duration) -> Pin<Box<dyn rt::Sleep>> {
+        self.0.has_input.store(false, Relaxed);
+        Box::pin(FirstByteSleep { progress: self.0.clone(), time, running: None })
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn rt::Sleep>> {
+        self.sleep(deadline.saturating_duration_since(self.now()))
+    }
+}
+
+struct FirstByteSleep {
+    progress: Arc<Progress>,
+    time: Duration,
+    running: Option<Pin<Box<Sleep>>>,
+}
+
+impl Future for FirstByteSleep {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let FirstByteSleep { progress, time, running } = &mut *self;
+        if !progress.has_input.load(Relaxed) {
+            // The input wakes the task.
+            return Poll::Pending;
+        }
+        running.get_or_insert_with(|| Box::pin(sleep(*time))).as_mut().poll(context)
+    }
+}
+
+impl rt::Sleep for FirstByteSleep {}
+
+#[cfg(test)]
+#[path = "http1_tests.rs"]
+mod tests;

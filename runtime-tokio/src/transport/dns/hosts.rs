@@ -1,0 +1,65 @@
+//! `/etc/hosts`, and its place among the sources of `/etc/nsswitch.conf`.
+use crate::transport::socket::parse_ip;
+use std::net::{IpAddr, SocketAddr};
+
+/// Pairs of an address and a name in lower case. An address can have several lines, and a line several names.
+#[derive(Clone, Debug, Default)]
+pub struct Hosts(Vec<(SocketAddr, String)>);
+
+/// The `hosts` line of `/etc/nsswitch.conf`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Switch {
+    pub has_files: bool,
+    pub has_dns: bool,
+    pub is_dns_first: bool,
+    /// The line names a source that only the C library can ask, such as `myhostname` or `mdns`.
+    pub has_others: bool,
+}
+
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split('#').next().unwrap_or_default().split_ascii_whitespace()
+}
+
+impl Hosts {
+    pub fn parse(text: &str) -> Hosts {
+        let mut pairs = Vec::new();
+        for mut words in text.lines().map(words) {
+            if let Some(address) = words.next().and_then(parse_ip) {
+                pairs.extend(words.map(|name| (address, name.trim_end_matches('.').to_ascii_lowercase())));
+            }
+        }
+        Hosts(pairs)
+    }
+
+    pub fn addresses(&self, name: &str) -> Vec<SocketAddr> {
+        let name = name.trim_end_matches('.');
+        self.0
+            .iter()
+            .filter(|(_, known)| known.eq_ignore_ascii_case(name))
+            .map(|(address, _)| *address)
+            .collect()
+    }
+
+    pub fn names(&self, address: IpAddr) -> Vec<String> {
+        self.0.iter().filter(|(known, _)| known.ip() == address).map(|(_, name)| name.clone()).collect()
+    }
+}
+
+impl Switch {
+    pub fn parse(text: &str) -> Switch {
+        let line = text.lines().find_map(|line| line.trim_start().strip_prefix("hosts:")).unwrap_or_default();
+        let mut sources: Vec<&str> = words(line).filter(|word| !word.contains(['[', '=', ']'])).collect();
+        if sources.is_empty() {
+            sources = vec!["files", "dns"];
+        }
+        let place = |wanted: &str| sources.iter().position(|source| *source == wanted);
+        let has_others = sources.iter().any(|source| !["files", "dns"].contains(source));
+        Switch {
+            // The other sources of systemd read this file too, and Go asks DNS in their place.
+            has_files: place("files").is_some() || has_others,
+            has_dns: place("dns").is_some() || has_others,
+            is_dns_first: place("dns").is_some_and(|dns| Some(dns) < place("files")),
+            has_others,
+        }
+    }
+}

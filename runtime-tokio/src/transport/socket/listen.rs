@@ -1,0 +1,201 @@
+//! The listener of every port: binds as Go's `net.Listen` does, and accepts within the descriptor budget.
+use super::{
+    Options, Stream, address, budget, go_text,
+    seats::{Port, Seats},
+};
+use crate::transport::dns::Resolver;
+use socket2::{Domain, Socket, Type};
+use std::{
+    fmt, fs, io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, UnixListener, UnixSocket},
+    time::sleep,
+};
+
+/// The kernel lowers this to `net.core.somaxconn`, which is Go's backlog.
+const BACKLOG: i32 = i32::MAX;
+/// Backoff after a failed accept, as in Go's HTTP server.
+const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
+const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The address to bind for `host:port`. An empty host is the wildcard; of a name's addresses, Go prefers IPv4. Blocks its
+/// thread. Errors have Go's texts.
+pub fn listen_address(authority: &str) -> Result<SocketAddr, String> {
+    let (host, port) = address::parse(authority)?;
+    let found = Resolver::of_system().addresses_blocking(if host.is_empty() { "0.0.0.0" } else { host })?;
+    let first = found.into_iter().map(address::canonical).min_by_key(SocketAddr::is_ipv6);
+    let mut address = first.expect("a lookup without addresses fails");
+    address.set_port(port);
+    Ok(address)
+}
+
+/// Binds a TCP socket. Errors have Go's texts.
+///
+/// `0.0.0.0` and `[::]` serve both families, unless `others`, the other listen addresses of the process, have the same port
+/// in the other family.
+pub fn bind(
+    address: SocketAddr,
+    others: &[SocketAddr],
+    options: Options,
+) -> Result<std::net::TcpListener, String> {
+    let is_rival =
+        |other: &SocketAddr| other.port() == address.port() && other.is_ipv4() != address.is_ipv4();
+    let is_dual_stack =
+        address.ip().is_unspecified() && (address.port() == 0 || !others.iter().any(is_rival));
+    let bound = open(address, is_dual_stack, |domain| Socket::new(domain, Type::STREAM.nonblocking(), None))
+        .and_then(|(socket, address)| {
+            // Permits a restart while old connections are in TIME_WAIT. Go always sets it.
+            socket.set_reuse_address(true)?;
+            if options.reuse_port {
+                socket.set_reuse_port(true)?;
+            }
+            options.apply(&socket)?;
+            socket.bind(&address.into())?;
+            socket.listen(BACKLOG)?;
+            Ok(socket.into())
+        });
+    bound.map_err(|error| format!("listen tcp {address}: bind: {}", go_text(&error)))
+}
+
+/// Creates the socket, and returns it with the address to bind.
+pub(super) fn open(
+    address: SocketAddr,
+    is_dual_stack: bool,
+    create: impl Fn(Domain) -> io::Result<Socket>,
+) -> io::Result<(Socket, SocketAddr)> {
+    // `IPV6_V6ONLY` is always set, because its default is the sysctl `net.ipv6.bindv6only`.
+    let ipv6 = |is_only| create(Domain::IPV6).and_then(|socket| socket.set_only_v6(is_only).map(|()| socket));
+    match address {
+        _ if is_dual_stack => match ipv6(false) {
+            Ok(socket) => Ok((socket, (Ipv6Addr::UNSPECIFIED, address.port()).into())),
+            // The kernel has no IPv6, or a sandbox forbids it.
+            Err(_) => Ok((create(Domain::IPV4)?, (Ipv4Addr::UNSPECIFIED, address.port()).into())),
+        },
+        SocketAddr::V4(_) => Ok((create(Domain::IPV4)?, address)),
+        SocketAddr::V6(_) => Ok((ipv6(true)?, address)),
+    }
+}
+
+#[derive(Debug)]
+pub struct Listener {
+    socket: Listening,
+    pub(super) seats: Arc<Seats>,
+}
+
+#[derive(Debug)]
+enum Listening {
+    Tcp(TcpListener),
+    // The fields are dropped in this order: while the socket is open, no other file can reuse the inode.
+    Unix(SocketFile, UnixListener),
+}
+
+/// A client port on a socket that a test has bound.
+impl From<TcpListener> for Listener {
+    fn from(listener: TcpListener) -> Listener {
+        Options::DEFAULT.apply(&listener).expect("a TCP socket has these options");
+        Listener { socket: Listening::Tcp(listener), seats: budget::seats(Port::Client) }
+    }
+}
+
+impl fmt::Display for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.socket {
+            Listening::Tcp(listener) => write!(f, "{}", listener.local_addr().map_err(|_| fmt::Error)?),
+            Listening::Unix(file, _) => write!(f, "{}", file.path.display()),
+        }
+    }
+}
+
+impl Listener {
+    /// Registers a socket from [`bind`] with the current reactor.
+    pub fn tcp(socket: std::net::TcpListener, port: Port) -> Result<Listener, String> {
+        let registered = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket));
+        let socket = Listening::Tcp(registered.map_err(|error| error.to_string())?);
+        Ok(Listener { socket, seats: budget::seats(port) })
+    }
+
+    /// Replaces an existing file, as etcd does: a killed process leaves its socket behind. Errors have Go's texts.
+    pub fn unix(path: &Path, port: Port) -> Result<Listener, String> {
+        let place = path.display();
+        let removed = fs::remove_file(path).or_else(|error| match error.kind() {
+            io::ErrorKind::NotFound => Ok(()),
+            // Container engines create an empty directory for a missing mount source.
+            _ if path.is_dir() => fs::remove_dir(path),
+            _ => Err(error),
+        });
+        removed.map_err(|error| format!("remove {place}: {}", go_text(&error)))?;
+        let bound = UnixSocket::new_stream().and_then(|socket| {
+            socket.bind(path)?;
+            socket.listen(BACKLOG.unsigned_abs())
+        });
+        let listener = bound.map_err(|error| format!("listen unix {place}: bind: {}", go_text(&error)))?;
+        let file = SocketFile { path: path.to_path_buf(), identity: identity(path) };
+        Ok(Listener { socket: Listening::Unix(file, listener), seats: budget::seats(port) })
+    }
+
+    pub fn address(&self) -> Option<SocketAddr> {
+        match &self.socket {
+            Listening::Tcp(listener) => listener.local_addr().ok(),
+            Listening::Unix(..) => None,
+        }
+    }
+
+    /// The next connection, once the port has a seat for it. The caller must serve it within
+    /// [`until_evicted`](super::SeatHandle::until_evicted).
+    pub async fn accept(&self) -> Stream {
+        let mut pause = ACCEPT_PAUSE_MIN;
+        loop {
+            match self.accept_once().await {
+                Ok(stream) => return stream,
+                // The caller has left the backlog.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    let (port, error) = (self.seats.port().name(), go_text(&error));
+                    crate::warn_throttled!(port, address = %self, error, "cannot accept a connection");
+                    sleep(pause).await;
+                    pause = (pause * 2).min(ACCEPT_PAUSE_MAX);
+                }
+            }
+        }
+    }
+
+    /// Accepts before it takes a seat, so that a connection is evicted only for a connection that exists.
+    async fn accept_once(&self) -> io::Result<Stream> {
+        Ok(match &self.socket {
+            Listening::Tcp(listener) => {
+                let (stream, source) = listener.accept().await?;
+                Stream::Accepted(stream, self.seats.take(Some(source.ip())).await)
+            }
+            Listening::Unix(_, listener) => {
+                Stream::Unix(listener.accept().await?.0, Some(self.seats.take(None).await))
+            }
+        })
+    }
+}
+
+/// A socket's file, removed on drop unless another process has replaced it.
+#[derive(Debug)]
+struct SocketFile {
+    path: PathBuf,
+    /// Device and inode.
+    identity: Option<(u64, u64)>,
+}
+
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    fs::symlink_metadata(path).ok().map(|file| (file.dev(), file.ino()))
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        if self.identity.is_some() && identity(&self.path) == self.identity {
+            // The next start replaces a file that cannot be removed now.
+            fs::remove_file(&self.path).ok();
+        }
+    }
+}

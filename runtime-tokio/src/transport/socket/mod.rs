@@ -1,0 +1,259 @@
+//! TCP and Unix sockets behind one type, with or without TLS.
+//!
+//! Every listener and every outgoing connection is made here, so that each of Go's defaults is set in one place.
+mod address;
+mod budget;
+mod dial;
+mod listen;
+mod options;
+mod seats;
+#[cfg(test)]
+mod tests;
+
+pub use address::{parse_ip, split_host_port, unescape_zone, without_zone};
+pub use budget::{Budget, RESERVE_MIN, descriptor_limit};
+pub use dial::{dial, dial_unix};
+pub use listen::{Listener, bind, listen_address};
+pub use options::Options;
+pub use seats::{Port, Seat, SeatHandle};
+
+use crate::transport::tls::Greeted;
+use rustix::net::{self, SendAncillaryBuffer, SendFlags};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
+    net::{TcpStream, UnixStream},
+};
+use tokio_rustls::TlsStream;
+
+/// The path in the URL of a Unix socket, `unix:///run/etcd.sock` or `unix://name:1`, and whether it is `unixs`, with TLS.
+/// `None` for another scheme.
+pub fn unix_path(url: &str) -> Option<(PathBuf, bool)> {
+    let (scheme, rest) = url.split_once(':')?;
+    let is_secure = scheme.eq_ignore_ascii_case("unixs");
+    if !is_secure && !scheme.eq_ignore_ascii_case("unix") {
+        return None;
+    }
+    let rest = rest.strip_prefix("//").unwrap_or(rest);
+    let path = rest.split(['?', '#']).next().unwrap_or_default();
+    Some((crate::transport::percent::decode(path).into_owned().into(), is_secure))
+}
+
+/// The system's error text in Go's form.
+pub(crate) fn go_text(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_lowercase()
+}
+
+#[derive(Debug)]
+pub enum Stream {
+    Tcp(TcpStream),
+    /// A TCP connection from a [`Listener`].
+    Accepted(TcpStream, Seat),
+    Unix(UnixStream, Option<Seat>),
+    Tls(Box<Secured>),
+}
+
+/// A connection with TLS.
+#[derive(Debug)]
+pub struct Secured {
+    stream: TlsStream<Greeted<Stream>>,
+    /// The common name in the client's verified certificate.
+    common_name: Option<Arc<str>>,
+}
+
+/// A connection that is being moved from one reactor to another.
+#[derive(Debug)]
+pub enum Detached {
+    Tcp(std::net::TcpStream, Seat),
+    Unix(std::os::unix::net::UnixStream, Option<Seat>),
+}
+
+impl Stream {
+    pub fn tls(stream: TlsStream<Greeted<Stream>>, common_name: Option<Arc<str>>) -> Stream {
+        Stream::Tls(Box::new(Secured { stream, common_name }))
+    }
+
+    /// Prepares a newly accepted connection for another reactor.
+    pub fn detach(self) -> io::Result<Detached> {
+        match self {
+            Stream::Accepted(stream, seat) => Ok(Detached::Tcp(stream.into_std()?, seat)),
+            Stream::Unix(stream, seat) => Ok(Detached::Unix(stream.into_std()?, seat)),
+            Stream::Tcp(_) | Stream::Tls(_) => Err(io::Error::other("this connection stays on its reactor")),
+        }
+    }
+
+    pub fn seat(&self) -> SeatHandle {
+        match self {
+            Stream::Accepted(_, seat) | Stream::Unix(_, Some(seat)) => seat.handle(),
+            Stream::Tcp(_) | Stream::Unix(_, None) => SeatHandle::default(),
+            Stream::Tls(secured) => secured.stream.get_ref().0.stream.seat(),
+        }
+    }
+
+    /// The client's address, with its port.
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        match self {
+            Stream::Tcp(stream) | Stream::Accepted(stream, _) => {
+                stream.peer_addr().ok().map(address::canonical)
+            }
+            Stream::Unix(..) => None,
+            Stream::Tls(secured) => secured.stream.get_ref().0.stream.client_address(),
+        }
+    }
+
+    /// The address that the client connected to.
+    pub fn server_address(&self) -> Option<SocketAddr> {
+        match self {
+            Stream::Tcp(stream) | Stream::Accepted(stream, _) => {
+                stream.local_addr().ok().map(address::canonical)
+            }
+            Stream::Unix(..) => None,
+            Stream::Tls(secured) => secured.stream.get_ref().0.stream.server_address(),
+        }
+    }
+
+    pub fn client_ip(&self) -> Option<IpAddr> {
+        self.client_address().map(|address| address.ip())
+    }
+
+    pub fn is_secure(&self) -> bool {
+        matches!(self, Stream::Tls(_))
+    }
+
+    /// The common name in the client's verified certificate.
+    pub fn common_name(&self) -> Option<Arc<str>> {
+        match self {
+            Stream::Tcp(_) | Stream::Accepted(..) | Stream::Unix(..) => None,
+            Stream::Tls(secured) => secured.common_name.clone(),
+        }
+    }
+
+    /// Waits for the first byte, and leaves it unread. Returns true for Unix sockets, which cannot be peeked at.
+    pub async fn begins_with(&self, first: u8) -> io::Result<bool> {
+        let (Stream::Tcp(stream) | Stream::Accepted(stream, _)) = self else { return Ok(true) };
+        let mut byte = [0];
+        match stream.peek(&mut byte).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(byte == [first]),
+        }
+    }
+}
+
+impl Detached {
+    /// Registers the connection with the current reactor.
+    pub fn attach(self) -> io::Result<Stream> {
+        Ok(match self {
+            Detached::Tcp(stream, seat) => Stream::Accepted(TcpStream::from_std(stream)?, seat),
+            Detached::Unix(stream, seat) => Stream::Unix(UnixStream::from_std(stream)?, seat),
+        })
+    }
+}
+
+macro_rules! pass_on {
+    ($stream:expr, $call:ident $(, $argument:expr)*) => {
+        match $stream.get_mut() {
+            Stream::Tcp(stream) | Stream::Accepted(stream, _) => Pin::new(stream).$call($($argument),*),
+            Stream::Unix(stream, _) => Pin::new(stream).$call($($argument),*),
+            Stream::Tls(secured) => Pin::new(&mut secured.stream).$call($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = ready!(pass_on!(self.as_mut(), poll_read, context, buffer));
+        if let Stream::Accepted(_, seat) | Stream::Unix(_, Some(seat)) = self.get_mut() {
+            seat.note_read();
+        }
+        Poll::Ready(read)
+    }
+}
+
+/// A connection to which the bytes of one turn can be written in several parts.
+pub trait SendParts: AsyncWrite {
+    /// Whether the kernel joins the parts into full packets.
+    fn joins_parts(&self) -> bool;
+
+    /// Writes bytes that others follow in this turn. The kernel sends full packets and holds back the rest.
+    fn poll_send_part(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>>;
+
+    /// Sends the rest that the kernel holds back.
+    fn send_rest(&mut self) -> io::Result<()>;
+}
+
+impl SendParts for Stream {
+    fn joins_parts(&self) -> bool {
+        matches!(self, Stream::Tcp(_) | Stream::Accepted(..))
+    }
+
+    fn poll_send_part(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let (Stream::Tcp(stream) | Stream::Accepted(stream, _)) = self else {
+            return Pin::new(self).poll_write_vectored(context, slices);
+        };
+        loop {
+            ready!(stream.poll_write_ready(context))?;
+            let sent = stream.try_io(Interest::WRITABLE, || {
+                let mut nothing = SendAncillaryBuffer::default();
+                Ok(net::sendmsg(&*stream, slices, &mut nothing, SendFlags::MORE | SendFlags::NOSIGNAL)?)
+            });
+            match sent {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                sent => return Poll::Ready(sent),
+            }
+        }
+    }
+
+    fn send_rest(&mut self) -> io::Result<()> {
+        match self {
+            // Linux sends what it has kept when this is set, even if it was set before.
+            Stream::Tcp(stream) | Stream::Accepted(stream, _) => stream.set_nodelay(true),
+            Stream::Unix(..) | Stream::Tls(_) => Ok(()),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        pass_on!(self, poll_write, context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        pass_on!(self, poll_write_vectored, context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        pass_on!(self, poll_flush, context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        pass_on!(self, poll_shutdown, context)
+    }
+}

@@ -1,0 +1,125 @@
+//! The server side of a TLS connection.
+use super::{Tls, error::go_text, hello::Greeted, san, verify::handshake};
+use crate::{process::clock, transport::socket::Stream, warn_throttled};
+use detcd_go_x509::Certificate;
+use rustls::{HandshakeKind, server::Acceptor};
+use std::{io, sync::Arc, time::Duration};
+use tokio::{io::AsyncReadExt as _, time::timeout};
+use tokio_rustls::LazyConfigAcceptor;
+
+/// Maximum time for a handshake, as in etcd.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// The first byte of every TLS connection.
+const HANDSHAKE_RECORD: u8 = 22;
+
+/// Whether a listener speaks TLS.
+#[derive(Clone)]
+pub enum Security {
+    Plain,
+    Tls(Arc<Tls>),
+    /// An address with an `http://` and an `https://` URL: the first byte of a connection decides.
+    Either(Arc<Tls>),
+}
+
+/// The names that a client has sent before it is rejected, for the log.
+#[derive(Default)]
+struct Revealed {
+    server_name: String,
+    /// Its verified certificate.
+    certificate: Option<Certificate>,
+}
+
+impl Security {
+    /// Prepares an accepted connection for use. Logs a rejected one.
+    pub async fn secure(&self, mut stream: Stream) -> Option<Stream> {
+        let (tls, is_optional) = match self {
+            Security::Plain => return Some(stream),
+            Security::Tls(tls) => (tls, false),
+            Security::Either(tls) => (tls, true),
+        };
+        let address = stream.client_address().map_or_else(|| "@".to_string(), |address| address.to_string());
+        let mut revealed = Revealed::default();
+        let handshake = async {
+            // A connection that sends nothing costs no TLS state.
+            match stream.begins_with(HANDSHAKE_RECORD).await {
+                Ok(true) => tls.accept(stream, &mut revealed).await,
+                Ok(false) if is_optional => Ok(stream),
+                // Like etcd, sends no alert: the client would not understand it. Unread data would reset the connection.
+                Ok(false) => {
+                    let _request = stream.read(&mut [0; 512]).await;
+                    Err("tls: first record does not look like a TLS handshake".to_string())
+                }
+                Err(error) => Err(go_text(&error)),
+            }
+        };
+        let secured =
+            timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err("i/o timeout".to_string()));
+        secured.inspect_err(|error| log_rejection(tls.side, &address, &revealed, error)).ok()
+    }
+
+    /// The side's settings, unless the listener is plain.
+    pub fn tls(&self) -> Option<&Arc<Tls>> {
+        match self {
+            Security::Plain => None,
+            Security::Tls(tls) | Security::Either(tls) => Some(tls),
+        }
+    }
+}
+
+/// Writes etcd's line. A TCP health check closes its connection without an error of TLS, which deserves no warning.
+fn log_rejection(side: &str, address: &str, Revealed { server_name, certificate }: &Revealed, error: &str) {
+    let certificate = certificate.as_ref();
+    let addresses =
+        certificate.map(|leaf| leaf.addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
+    macro_rules! log_with {
+        ($($log:ident)::+) => {
+            $($log)::+!(
+                "remote-addr" = address,
+                "server-name" = server_name,
+                "ip-addresses" = addresses.as_ref().map(tracing::field::debug),
+                "dns-names" = certificate.map(|leaf| tracing::field::debug(&leaf.dns_names)),
+                error,
+                "rejected connection on {side} endpoint"
+            )
+        };
+    }
+    if error == "EOF" { log_with!(tracing::debug) } else { log_with!(warn_throttled) }
+}
+
+impl Tls {
+    async fn accept(&self, stream: Stream, revealed: &mut Revealed) -> Result<Stream, String> {
+        let current = self.current.current();
+        let address = stream.client_ip();
+        let accepted = handshake(None, async {
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), Greeted::by_client(stream)).await?;
+            revealed.server_name = hello.client_hello().server_name().unwrap_or_default().to_string();
+            let stream = hello.into_stream(current.server.clone()).await?;
+            let session = stream.get_ref().1;
+            let shown = session.peer_certificates().unwrap_or_default();
+            let shown: Vec<&[u8]> = shown.iter().map(AsRef::as_ref).collect();
+            // A resumed session repeats no verification.
+            if let (Some(clients), false, Some(HandshakeKind::Resumed)) =
+                (&current.clients, shown.is_empty(), session.handshake_kind())
+            {
+                let now = clock::wall_nanos() / 1_000_000_000;
+                clients.check(&shown, None, now as i64).map_err(io::Error::other)?;
+            }
+            let shown = shown.into_iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>();
+            Ok((shown.map_err(io::Error::other)?, stream))
+        });
+        let (shown, stream) = accepted.await.map_err(|error| go_text(&error))?;
+        revealed.certificate = shown.first().cloned();
+        if let Some(revoked) = shown.iter().find(|certificate| current.revoked.contains(&certificate.serial))
+        {
+            let serial: String = revoked.serial.iter().map(|byte| format!("{byte:02x}")).collect();
+            return Err(format!("transport: certificate serial {serial} revoked"));
+        }
+        if self.checks_client_address
+            && let (Some(leaf), Some(address)) = (shown.first(), address)
+        {
+            san::check(leaf, address).await?;
+        }
+        let common_name = shown.first().map(|leaf| leaf.common_name.as_str().into());
+        Ok(Stream::tls(stream.into(), common_name))
+    }
+}

@@ -1,0 +1,174 @@
+//! The client side of a TLS connection.
+use super::{
+    certified_key,
+    ciphers::{Suites, Versions},
+    files,
+    hello::Greeted,
+    verify::{Allowed, Verifier, handshake},
+};
+use crate::transport::socket::Stream;
+use detcd_go_x509::{Purpose, Roots};
+use rustls::{
+    ClientConfig, ProtocolVersion,
+    client::Resumption,
+    crypto::CryptoProvider,
+    pki_types::{IpAddr, Ipv4Addr, ServerName},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use std::{io, sync::Arc, time::Duration};
+use tokio::{io::AsyncReadExt as _, time::timeout};
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+/// Maximum wait for the first record of a server without session tickets.
+const ACCEPTED_MAX: Duration = Duration::from_secs(1);
+
+/// The certificates against which servers are verified.
+pub enum Verify {
+    Nothing,
+    /// The operating system's authorities.
+    System,
+    Against(Arc<Roots>),
+}
+
+/// The files of a client; empty names mean that a file is not given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientFiles {
+    pub cert: String,
+    pub key: String,
+    /// The file of trusted authorities. Without it, the system's authorities are trusted.
+    pub cacert: String,
+    /// Accept every server certificate.
+    pub skip_verify: bool,
+}
+
+/// Opens TLS connections. Cheap to clone; clones share their sessions.
+#[derive(Clone, Debug)]
+pub struct Client(Arc<ClientConfig>);
+
+impl Client {
+    pub(super) fn new(config: Arc<ClientConfig>) -> Client {
+        Client(config)
+    }
+
+    /// Reads the files. Errors have the texts of etcd's client.
+    pub fn open(files: &ClientFiles) -> Result<Client, String> {
+        let provider = Arc::new(Suites::default().provider());
+        let own = match (files.cert.as_str(), files.key.as_str()) {
+            ("", "") => None,
+            (cert, key) if cert.is_empty() || key.is_empty() => {
+                return Err(format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"));
+            }
+            (cert, key) => Some(certified_key(&provider, cert, key)?),
+        };
+        let verify = match files.cacert.as_str() {
+            _ if files.skip_verify => Verify::Nothing,
+            "" => Verify::System,
+            file => Verify::Against(Arc::new(files::authorities(file)?)),
+        };
+        Ok(Client(Arc::new(config(&provider, Versions::All, verify, Arc::new(Allowed::All), own)?)))
+    }
+
+    /// Begins TLS on a connection to `authority`, a host with an optional port. `protocols`: for ALPN, by preference.
+    pub async fn connect(&self, authority: &str, protocols: &[&str], stream: Stream) -> io::Result<Stream> {
+        let name = server_name(authority);
+        let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+        let connector = TlsConnector::from(self.0.clone());
+        let connected = async {
+            let connector = connector.with_alpn(protocols);
+            let mut stream = connector.connect(sent_name(name), Greeted::by_server(stream)).await?;
+            wait_accepted(&mut stream).await?;
+            Ok(Stream::tls(stream.into(), None))
+        };
+        handshake(Some(name), connected).await
+    }
+}
+
+/// Waits until the server has verified this client, which in TLS 1.3 it does after the client's handshake. Otherwise the
+/// first request would fail in its place, with an error that depends on the timing.
+async fn wait_accepted(stream: &mut TlsStream<Greeted<Stream>>) -> io::Result<()> {
+    let (socket, session) = stream.get_mut();
+    if session.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
+        return Ok(());
+    }
+    let mut record = [0; 1024];
+    // Servers send session tickets or an alert.
+    let count = match timeout(ACCEPTED_MAX, socket.read(&mut record)).await {
+        Ok(count) => count?,
+        Err(_) => return Ok(()),
+    };
+    if count == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let mut unread = &record[..count];
+    while !unread.is_empty() {
+        session.read_tls(&mut unread)?;
+        session.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    }
+    Ok(())
+}
+
+/// The name that a server's certificate must contain.
+fn server_name(authority: &str) -> &str {
+    let host = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, _port)) => host,
+        None if authority.matches(':').count() == 1 => authority.split(':').next().unwrap_or_default(),
+        None => authority,
+    };
+    // A zone such as %eth0 belongs to the address, not to the name.
+    host.split('%').next().unwrap_or_default()
+}
+
+/// The name for the first message of the handshake. Names that are no proper host names are not sent, nor are addresses.
+fn sent_name(name: &str) -> ServerName<'static> {
+    let none = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
+    ServerName::try_from(name.to_string()).unwrap_or(none)
+}
+
+pub fn config(
+    provider: &Arc<CryptoProvider>,
+    versions: Versions,
+    verify: Verify,
+    allowed: Arc<Allowed>,
+    own: Option<Arc<CertifiedKey>>,
+) -> Result<ClientConfig, String> {
+    let roots = match verify {
+        Verify::Nothing => None,
+        Verify::System => Some(files::system_authorities()?),
+        Verify::Against(roots) => Some(roots),
+    };
+    if roots.as_ref().is_some_and(|roots| roots.certificates().is_empty()) {
+        return Err("x509: the system has no certificate authorities; name a file with them".to_string());
+    }
+    let verifier = Verifier::new(Purpose::Server, roots, allowed, provider);
+    let config = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(versions.list())
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match own {
+        None => config.with_no_client_auth(),
+        Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+    };
+    // A resumed session would not verify the server again. Go's client resumes none either.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_name_is_the_host_of_the_endpoint() {
+        for (authority, name) in [
+            ("etcd-0.etcd:2379", "etcd-0.etcd"),
+            ("localhost", "localhost"),
+            ("10.0.0.1:2379", "10.0.0.1"),
+            ("[::1]:2379", "::1"),
+            ("::1", "::1"),
+            ("[fe80::1%eth0]:1", "fe80::1"),
+        ] {
+            assert_eq!(server_name(authority), name);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! TLS errors in the words of Go's library, which scripts and tests of etcd search for.
+use rustls::{AlertDescription, Error};
+use std::io;
+
+/// The text of a failed handshake or connection.
+pub fn go_text(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(error) => of_rustls(error),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_string(),
+        // An error of the verifier already has the reason why a certificate was refused.
+        None if error.get_ref().is_some() => error.to_string(),
+        None => crate::transport::socket::go_text(error),
+    }
+}
+
+fn of_rustls(error: &Error) -> String {
+    match error {
+        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_text(*alert)),
+        Error::InvalidMessage(_) => "tls: first record does not look like a TLS handshake".to_string(),
+        Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_string(),
+        Error::PeerIncompatible(_) => format!("tls: {error}"),
+        other => other.to_string(),
+    }
+}
+
+fn alert_text(alert: AlertDescription) -> String {
+    let known = match alert {
+        AlertDescription::CloseNotify => "close notify",
+        AlertDescription::UnexpectedMessage => "unexpected message",
+        AlertDescription::BadRecordMac => "bad record MAC",
+        AlertDescription::HandshakeFailure => "handshake failure",
+        AlertDescription::BadCertificate => "bad certificate",
+        AlertDescription::UnsupportedCertificate => "unsupported certificate",
+        AlertDescription::CertificateRevoked => "revoked certificate",
+        AlertDescription::CertificateExpired => "expired certificate",
+        AlertDescription::CertificateUnknown => "unknown certificate",
+        AlertDescription::IllegalParameter => "illegal parameter",
+        AlertDescription::UnknownCA => "unknown certificate authority",
+        AlertDescription::AccessDenied => "access denied",
+        AlertDescription::DecodeError => "error decoding message",
+        AlertDescription::DecryptError => "error decrypting message",
+        AlertDescription::ProtocolVersion => "protocol version not supported",
+        AlertDescription::InsufficientSecurity => "insufficient security level",
+        AlertDescription::InternalError => "internal error",
+        AlertDescription::CertificateRequired => "certificate required",
+        AlertDescription::NoApplicationProtocol => "no application protocol",
+        other => return format!("alert({})", u8::from(other)),
+    };
+    known.to_string()
+}

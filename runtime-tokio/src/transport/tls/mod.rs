@@ -1,0 +1,217 @@
+//! TLS for clients and for peers, on rustls with aws-lc-rs.
+//!
+//! [`Tls`] holds the files and rules of one side, as `--cert-file` and its relatives name them, and what was last read
+//! from them. New connections use the current files; open ones are not affected by a change.
+mod accept;
+mod ciphers;
+mod client;
+mod error;
+mod files;
+mod hello;
+mod issue;
+mod san;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub use accept::Security;
+pub use ciphers::{Suites, Versions, is_suite};
+pub use client::{Client, ClientFiles};
+pub use error::go_text;
+pub use issue::{SelfSigned, self_signed};
+
+use crate::process::reload::{Expiry, FromFiles, Reload};
+use detcd_go_x509::{Certificate, Purpose};
+use rustls::{
+    ClientConfig, ServerConfig,
+    crypto::{CryptoProvider, aws_lc_rs},
+    pki_types::CertificateDer,
+    server::WebPkiClientVerifier,
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+use verify::{Allowed, Verifier};
+
+pub(crate) use hello::Greeted;
+
+/// The sides of a member, for the log.
+pub const PEER: &str = "peer";
+pub const CLIENT: &str = "client";
+
+/// The files and rules of one side. Empty names mean that a file is not given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    pub cert_file: String,
+    pub key_file: String,
+    /// The certificate that is shown to servers in place of `cert_file`.
+    pub client_cert_file: String,
+    pub client_key_file: String,
+    /// If this is given, clients must show a certificate, as in etcd.
+    pub trusted_ca_file: String,
+    pub client_cert_auth: bool,
+    pub crl_file: String,
+    pub allowed_cns: Vec<String>,
+    pub allowed_hostnames: Vec<String>,
+    /// Compare a client's address with the names in its certificate.
+    pub checks_client_address: bool,
+    /// The certificate is generated, so the other members' certificates cannot be verified.
+    pub is_self_signed: bool,
+    pub suites: Suites,
+    pub versions: Versions,
+}
+
+/// The current state of one side's files.
+pub struct Tls {
+    /// [`PEER`] or [`CLIENT`].
+    side: &'static str,
+    /// A copy of [`Settings::checks_client_address`].
+    checks_client_address: bool,
+    current: FromFiles<Loaded, String>,
+}
+
+struct Loaded {
+    server: Arc<ServerConfig>,
+    /// Verifies clients. `None` if they need no certificate.
+    clients: Option<Arc<Verifier>>,
+    /// The settings for outgoing connections. An error if servers cannot be verified, because the system has no authorities.
+    client: Result<Arc<ClientConfig>, String>,
+    /// The serial numbers of revoked certificates.
+    revoked: BTreeSet<Vec<u8>>,
+    expiries: Vec<Expiry>,
+}
+
+impl Tls {
+    /// Reads the files. `side`: [`PEER`] or [`CLIENT`]. Errors are for the operator.
+    pub fn open(side: &'static str, settings: Settings) -> Result<Arc<Tls>, String> {
+        let given = [
+            &settings.cert_file,
+            &settings.key_file,
+            &settings.client_cert_file,
+            &settings.client_key_file,
+            &settings.trusted_ca_file,
+            &settings.crl_file,
+        ];
+        let files = given.into_iter().filter(|name| !name.is_empty()).map(PathBuf::from).collect();
+        let checks_client_address = settings.checks_client_address;
+        let current = FromFiles::open(files, move || Loaded::read(side, &settings))?;
+        Ok(Arc::new(Tls { side, checks_client_address, current }))
+    }
+
+    /// The client for connections that this member opens.
+    pub fn client(&self) -> Result<Client, String> {
+        self.current.current().client.clone().map(Client::new)
+    }
+}
+
+impl Reload for Tls {
+    fn reload(&self, is_forced: bool) {
+        self.current.reload_and_log(is_forced, &format!("the TLS files for {} traffic", self.side));
+    }
+
+    fn expiries(&self) -> Vec<Expiry> {
+        self.current.current().expiries.clone()
+    }
+}
+
+impl Loaded {
+    fn read(side: &str, settings: &Settings) -> Result<Loaded, String> {
+        let Settings { cert_file, key_file, client_cert_file, client_key_file, .. } = settings;
+        if cert_file.is_empty() || key_file.is_empty() {
+            return Err(format!(
+                "KeyFile and CertFile must both be present[key: {key_file}, cert: {cert_file}]"
+            ));
+        }
+        if client_cert_file.is_empty() != client_key_file.is_empty() {
+            return Err(format!(
+                "ClientKeyFile and ClientCertFile must both be present or both absent: key: {client_key_file}, cert: {client_cert_file}]"
+            ));
+        }
+        let provider = Arc::new(settings.suites.provider());
+        let own = certified_key(&provider, cert_file, key_file)?;
+        let as_client = match client_cert_file.is_empty() {
+            true => own.clone(),
+            false => certified_key(&provider, client_cert_file, client_key_file)?,
+        };
+        let trust = match settings.trusted_ca_file.as_str() {
+            "" => None,
+            file => Some(Arc::new(files::authorities(file)?)),
+        };
+        let revoked = match settings.crl_file.as_str() {
+            "" => BTreeSet::new(),
+            file => files::revoked(file)?,
+        };
+        let mut expiries = vec![Expiry { file: cert_file.clone(), at_secs: expiry(&parsed(&own.cert)) }];
+        if !client_cert_file.is_empty() {
+            let at_secs = expiry(&parsed(&as_client.cert));
+            expiries.push(Expiry { file: client_cert_file.clone(), at_secs });
+        }
+        if let Some(trust) = &trust {
+            let at_secs = expiry(trust.certificates());
+            expiries.push(Expiry { file: settings.trusted_ca_file.clone(), at_secs });
+        }
+        let allowed = Arc::new(Allowed::new(&settings.allowed_cns, &settings.allowed_hostnames)?);
+        let clients = match &trust {
+            None if settings.client_cert_auth => Some(files::system_authorities()?),
+            given => given.clone(),
+        };
+        let clients = clients
+            .map(|roots| Arc::new(Verifier::new(Purpose::Client, Some(roots), allowed.clone(), &provider)));
+        let mut server = server_config(settings, &provider, own, clients.clone())?;
+        // Members talk HTTP/1.1; gRPC clients require h2.
+        let protocols: &[&str] = if side == PEER { &["http/1.1"] } else { &["h2", "http/1.1"] };
+        server.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+        let trust = match settings.is_self_signed {
+            true => client::Verify::Nothing,
+            false => trust.map_or(client::Verify::System, client::Verify::Against),
+        };
+        let client =
+            client::config(&provider, settings.versions, trust, allowed, Some(as_client)).map(Arc::new);
+        Ok(Loaded { server: Arc::new(server), clients, client, revoked, expiries })
+    }
+}
+
+fn parsed(chain: &[CertificateDer<'_>]) -> Vec<Certificate> {
+    chain.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
+}
+
+/// The earliest end of validity in seconds since 1970; 0 if none can be read.
+fn expiry(certificates: &[Certificate]) -> u64 {
+    let ends =
+        certificates.iter().map(|certificate| u64::try_from(certificate.not_after).unwrap_or_default());
+    ends.min().unwrap_or_default()
+}
+
+fn server_config(
+    settings: &Settings,
+    provider: &Arc<CryptoProvider>,
+    own: Arc<CertifiedKey>,
+    clients: Option<Arc<Verifier>>,
+) -> Result<ServerConfig, String> {
+    let text = |error: rustls::Error| error.to_string();
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(settings.versions.list())
+        .map_err(text)?;
+    let builder = match clients {
+        None => builder.with_client_cert_verifier(WebPkiClientVerifier::no_client_auth()),
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    config.ticketer = aws_lc_rs::Ticketer::new().map_err(text)?;
+    Ok(config)
+}
+
+/// The common name in the first certificate of a file; empty if it has none.
+pub fn common_name(file: &str) -> Result<String, String> {
+    let own = Certificate::parse(&files::chain(file)?[0]).map_err(|error| error.to_string())?;
+    Ok(own.common_name)
+}
+
+fn certified_key(provider: &CryptoProvider, cert: &str, key: &str) -> Result<Arc<CertifiedKey>, String> {
+    let chain = files::chain(cert)?;
+    let own = Certificate::parse(&chain[0]).map_err(|error| format!("{cert}: {error}"))?;
+    let signing = files::private_key(provider, key)?;
+    match signing.public_key().is_none_or(|info| *info == *own.public_key_info) {
+        true => Ok(Arc::new(CertifiedKey::new(chain, signing))),
+        false => Err("tls: private key does not match public key".to_string()),
+    }
+}

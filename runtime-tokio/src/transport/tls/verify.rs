@@ -1,0 +1,229 @@
+//! Verifies the certificates of clients and servers.
+use super::hello;
+use crate::process::seeded_bugs;
+use detcd_go_x509::{Certificate, Hash, Purpose, Roots, Scheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use std::{cell::RefCell, io, sync::Arc};
+
+/// The names that a certificate must have: `--client-cert-allowed-hostname` and the similar flags.
+#[derive(Debug)]
+pub enum Allowed {
+    All,
+    CommonNames(Vec<String>),
+    Hostnames(Vec<String>),
+}
+
+impl Allowed {
+    pub fn new(common_names: &[String], hostnames: &[String]) -> Result<Allowed, String> {
+        match (common_names, hostnames) {
+            ([], []) => Ok(Allowed::All),
+            (names, []) => Ok(Allowed::CommonNames(names.to_vec())),
+            ([], names) => Ok(Allowed::Hostnames(names.to_vec())),
+            (cns, names) => Err(format!(
+                "AllowedCNs and AllowedHostnames are mutually exclusive (cns={cns:?}, hostnames={names:?})"
+            )),
+        }
+    }
+
+    fn permits(&self, certificate: &Certificate) -> bool {
+        match self {
+            _ if seeded_bugs::allows_every_name() => true,
+            Allowed::All => true,
+            Allowed::CommonNames(names) => names.contains(&certificate.common_name),
+            Allowed::Hostnames(names) => names.iter().any(|name| certificate.verify_hostname(name).is_ok()),
+        }
+    }
+}
+
+/// The name that was dialled, which need not be a proper host name, and the reason of a refusal. rustls has no place for
+/// them.
+#[derive(Default)]
+struct Handshake {
+    name: Option<String>,
+    refusal: Option<String>,
+}
+
+tokio::task_local! {
+    static HANDSHAKE: RefCell<Handshake>;
+}
+
+/// Runs a handshake. If it fails because of the other side's certificate, its error says why. `name`: the host that a client
+/// has dialled.
+pub async fn handshake<T>(name: Option<&str>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let handshake = Handshake { name: name.map(str::to_string), refusal: None };
+    let work = async {
+        let done = work.await;
+        let refusal = HANDSHAKE.with(|handshake| handshake.borrow_mut().refusal.take());
+        done.map_err(|error| refusal.map_or(error, io::Error::other))
+    };
+    HANDSHAKE.scope(RefCell::new(handshake), work).await
+}
+
+/// Keeps the reason, and returns the error for the alert.
+fn refused(reason: String, alert: CertificateError) -> Error {
+    // A test can run without a handshake.
+    HANDSHAKE.try_with(|handshake| handshake.borrow_mut().refusal = Some(reason)).ok();
+    Error::InvalidCertificate(alert)
+}
+
+#[derive(Debug)]
+pub struct Verifier {
+    purpose: Purpose,
+    /// The trusted authorities; `None` accepts every certificate.
+    roots: Option<Arc<Roots>>,
+    allowed: Arc<Allowed>,
+    schemes: Vec<SignatureScheme>,
+    /// The subjects of the authorities, for clients with several certificates.
+    hints: Vec<DistinguishedName>,
+}
+
+impl Verifier {
+    pub fn new(
+        purpose: Purpose,
+        roots: Option<Arc<Roots>>,
+        allowed: Arc<Allowed>,
+        provider: &CryptoProvider,
+    ) -> Verifier {
+        let schemes = provider.signature_verification_algorithms.supported_schemes();
+        let authorities = roots.iter().flat_map(|roots| roots.certificates());
+        let hints = authorities.map(|authority| authority.subject.clone().into()).collect();
+        Verifier { purpose, roots, allowed, schemes, hints }
+    }
+
+    /// Verifies a chain. `shown` begins with the other side's own certificate. `now`: seconds since 1970.
+    pub fn check(&self, shown: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
+        let refuse = |error: detcd_go_x509::Error| {
+            let alert = match self.purpose {
+                Purpose::Client if error.is_unknown_issuer() => CertificateError::UnknownIssuer,
+                Purpose::Client if error.is_expired() => CertificateError::Expired,
+                _ => CertificateError::BadEncoding,
+            };
+            refused(error.0, alert)
+        };
+        let (leaf, is_verified) = match &self.roots {
+            Some(roots) => {
+                (detcd_go_x509::verify(shown, roots, self.purpose, name, now).map_err(refuse)?, true)
+            }
+            None => (Certificate::parse(shown.first().unwrap_or(&&[][..])).map_err(refuse)?, false),
+        };
+        // As in etcd, a name counts only in a verified certificate.
+        match matches!(*self.allowed, Allowed::All) || is_verified && self.allowed.permits(&leaf) {
+            true => Ok(leaf),
+            false => {
+                let reason = "client certificate authentication failed".to_string();
+                Err(refused(reason, CertificateError::NotValidForName))
+            }
+        }
+    }
+
+    fn check_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let shown: Vec<&[u8]> = [leaf].into_iter().chain(others).map(AsRef::as_ref).collect();
+        let name = HANDSHAKE.try_with(|handshake| handshake.borrow().name.clone()).ok().flatten();
+        self.check(&shown, name.as_deref(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX)).map(drop)
+    }
+
+    fn check_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+        is_tls13: bool,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let scheme = match signed.scheme {
+            SignatureScheme::RSA_PKCS1_SHA256 if !is_tls13 => Scheme::Rsa(Hash::Sha256),
+            SignatureScheme::RSA_PKCS1_SHA384 if !is_tls13 => Scheme::Rsa(Hash::Sha384),
+            SignatureScheme::RSA_PKCS1_SHA512 if !is_tls13 => Scheme::Rsa(Hash::Sha512),
+            SignatureScheme::RSA_PSS_SHA256 => Scheme::RsaPss(Hash::Sha256),
+            SignatureScheme::RSA_PSS_SHA384 => Scheme::RsaPss(Hash::Sha384),
+            SignatureScheme::RSA_PSS_SHA512 => Scheme::RsaPss(Hash::Sha512),
+            SignatureScheme::ECDSA_NISTP256_SHA256 => Scheme::Ecdsa(Hash::Sha256),
+            SignatureScheme::ECDSA_NISTP384_SHA384 => Scheme::Ecdsa(Hash::Sha384),
+            SignatureScheme::ECDSA_NISTP521_SHA512 => Scheme::Ecdsa(Hash::Sha512),
+            SignatureScheme::ED25519 => Scheme::Ed25519,
+            _ => return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into()),
+        };
+        let side = match self.purpose {
+            Purpose::Client => "client",
+            Purpose::Server => "server",
+        };
+        let verified = Certificate::parse(certificate).and_then(|certificate| {
+            certificate.verify_signature(scheme, &hello::restored(message), signed.signature())
+        });
+        verified.map(|()| HandshakeSignatureValid::assertion()).map_err(|error| {
+            let reason = format!("tls: invalid signature by the {side} certificate: {error}");
+            refused(reason, CertificateError::BadSignature)
+        })
+    }
+}
+
+macro_rules! signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.check_signature(message, certificate, signed, false)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.check_signature(message, certificate, signed, true)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.schemes.clone()
+        }
+    };
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check_chain(leaf, others, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _usable_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.check_chain(leaf, others, now).map(|()| ServerCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+#[cfg(test)]
+mod tests;
