@@ -8,7 +8,7 @@
 mod support;
 
 use crate::support::{
-    Folder, Member, cluster,
+    Member, TempDir, cluster,
     load::{Load, check, get, start},
 };
 use detcd_proto::etcdserverpb as pb;
@@ -31,7 +31,7 @@ async fn leader(members: &[Member]) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_the_loss_of_the_leader_and_of_all_members() {
-    let folder = Folder::new("three-members");
+    let folder = TempDir::new("three-members");
     let mut members = cluster(&folder, 3);
     start(&mut members);
 

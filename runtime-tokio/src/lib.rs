@@ -13,9 +13,6 @@ pub mod protocol;
 pub mod runtime;
 pub mod transport;
 
-#[cfg(test)]
-mod testing;
-
 pub use process::Running;
 pub use runtime::Tokio;
 

@@ -156,7 +156,7 @@ impl Runtime for Tokio {
 
     fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_pinned(name, async {
-            threads::lower_priority();
+            detcd_platform::lower_thread_priority();
             task.await;
         });
     }
@@ -178,7 +178,7 @@ impl Runtime for Tokio {
     }
 
     fn memory_used(&self) -> Option<u64> {
-        crate::process::memory::used()
+        detcd_platform::memory_used()
     }
 
     fn recording(&self) -> Option<Recording> {

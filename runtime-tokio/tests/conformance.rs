@@ -16,33 +16,9 @@ use detcd_runtime_tokio::{
     },
     transport::tls::Security,
 };
-use std::{
-    fs,
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use detcd_test_cluster::TempDir;
+use std::{sync::Arc, time::Duration};
 use tokio::net::TcpListener;
-
-/// A member's data directory, removed on drop.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new() -> Folder {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Folder(std::env::temp_dir().join(format!("detcd-conformance-{}-{number}", std::process::id())))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
-    }
-}
 
 #[derive(Clone)]
 struct Front;
@@ -61,7 +37,7 @@ impl PeerFront for Front {
 struct Group {
     members: Vec<Participant<Tokio>>,
     stops: Vec<Stop>,
-    _folders: Vec<Folder>,
+    _folders: Vec<TempDir>,
 }
 
 async fn group(size: u64) -> Group {
@@ -85,8 +61,8 @@ async fn group(size: u64) -> Group {
         let (opener, opened) = opening();
         opener.open(net.clone(), Front);
         tokio::spawn(serve(listener, Security::Plain, opened, threads, stopping));
-        let folder = Folder::new();
-        let rt = Tokio::new(DataDir::open(&folder.0).unwrap(), net, reactors.clone());
+        let folder = TempDir::new("conformance");
+        let rt = Tokio::new(DataDir::open(&folder.path().join("data")).unwrap(), net, reactors.clone());
         group.members.push(Participant { member, rt });
         group.stops.push(stop);
         group._folders.push(folder);

@@ -104,12 +104,12 @@ mod memory {
     fn stay_within(limit: u64) {
         if limit < FRUGAL_BYTES {
             IS_FRUGAL.store(true, Relaxed);
-            detcd::process::end_huge_pages();
+            detcd_platform::disable_huge_pages();
         }
         // SAFETY: it reads a number.
         let usual = unsafe { mi_option_get(PURGE_DELAY) };
         let collect = move || loop {
-            let is_close = memory::used().is_some_and(|used| used > limit / 2);
+            let is_close = detcd_platform::memory_used().is_some_and(|used| used > limit / 2);
             // SAFETY: the option is a number that the allocator reads whenever it frees a page, and any thread may collect.
             unsafe {
                 // Without a delay, mimalloc does not look for purges that are pending.

@@ -2,7 +2,6 @@
 use super::Values;
 use detcd_core::{Config, DiskBudget, Limits, MemoryBudget};
 use detcd_driver::ArchiveSettings;
-use detcd_runtime_tokio::process::memory;
 
 /// The program and its buffers alone fill much of a lower limit.
 const LEAST_BYTES: u64 = 32 << 20;
@@ -11,7 +10,7 @@ const LEAST_BYTES: u64 = 32 << 20;
 pub fn limit(values: &Values) -> Result<Option<u64>, String> {
     match u64::try_from(values.signed("memory-limit-bytes")) {
         Err(_) => Ok(None),
-        Ok(0) => Ok(memory::limit()),
+        Ok(0) => Ok(detcd_platform::memory_limit()),
         Ok(1..LEAST_BYTES) => {
             Err(format!("--memory-limit-bytes must be at least {LEAST_BYTES}, 0 or negative"))
         }

@@ -8,10 +8,7 @@ use detcd_core::checkpoint::{Image, Loaded, Planning};
 use detcd_core::{Line, MemoryBudget, SeededBugs};
 use detcd_driver::Level;
 use detcd_driver::startup::{Files, Scratch};
-use detcd_runtime_tokio::{
-    disk::{OsFileSystem, release_mapped_pages},
-    process::memory,
-};
+use detcd_runtime_tokio::disk::{OsFileSystem, release_mapped_pages};
 use sha2::{Digest as _, Sha256};
 
 use crate::go::describe;
@@ -21,7 +18,7 @@ pub const FILES: Files = Files {
     system: &OsFileSystem,
     log: &|_: Level, _: &Line| {},
     bugs: SeededBugs::NONE,
-    memory: &|| memory::limit().map(MemoryBudget::of_limit),
+    memory: &|| detcd_platform::memory_limit().map(MemoryBudget::of_limit),
 };
 
 /// Bytes per read.

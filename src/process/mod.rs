@@ -12,16 +12,14 @@ use tokio::process::{Child, Command};
 /// The limit of open files with which the process started, if it has raised it.
 static ORIGINAL_LIMIT: OnceLock<Rlimit> = OnceLock::new();
 
-/// Raises the soft limit of open files to one less than the hard limit, as every Go program does. The usual soft limit of
+/// Raises the soft limit of open files, as every Go program does. The usual soft limit of
 /// 1,024 is too low for a thousand clients.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let raised = limit.maximum.map(|maximum| maximum.saturating_sub(1));
-    if limit.current < raised {
-        match setrlimit(Resource::Nofile, Rlimit { current: raised, ..limit }) {
-            Ok(()) => _ = ORIGINAL_LIMIT.set(limit),
-            Err(error) => tracing::warn!(%error, "cannot raise the limit of open files"),
-        }
+    match detcd_platform::raise_open_files_limit() {
+        Ok(()) if getrlimit(Resource::Nofile) == limit => {}
+        Ok(()) => _ = ORIGINAL_LIMIT.set(limit),
+        Err(error) => tracing::warn!(%error, "cannot raise the limit of open files"),
     }
 }
 
@@ -34,10 +32,4 @@ pub fn spawn(command: &mut Command) -> io::Result<Child> {
     let child = command.spawn();
     setrlimit(Resource::Nofile, raised)?;
     child
-}
-
-/// Huge pages speed up a start. Later they would make the holes of the heap resident.
-pub fn end_huge_pages() {
-    #[cfg(target_os = "linux")]
-    rustix::thread::disable_transparent_huge_pages(true).ok();
 }

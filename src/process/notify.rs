@@ -7,12 +7,9 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     io,
-    os::{
-        linux::net::SocketAddrExt as _,
-        unix::{
-            ffi::OsStrExt as _,
-            net::{SocketAddr, UnixDatagram},
-        },
+    os::unix::{
+        ffi::OsStrExt as _,
+        net::{SocketAddr, UnixDatagram},
     },
     pin::pin,
     sync::{
@@ -189,7 +186,7 @@ impl Socket {
 /// An address that starts with `@` is abstract: it has no file.
 fn address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+        [b'@', name @ ..] => detcd_platform::abstract_address(name),
         [b'/', ..] => SocketAddr::from_pathname(name),
         _ => Err(io::Error::new(io::ErrorKind::Unsupported, "it is neither a path nor an abstract address")),
     }
@@ -218,7 +215,7 @@ mod tests {
             named("/run/systemd/notify").unwrap().as_pathname().unwrap().to_str(),
             Some("/run/systemd/notify")
         );
-        assert_eq!(named("@a/b").unwrap().as_abstract_name(), Some(&b"a/b"[..]));
+        assert_eq!(format!("{:?}", named("@a/b")), format!("{:?}", detcd_platform::abstract_address(b"a/b")));
         for name in ["notify", "vsock:2:1234"] {
             assert!(named(name).is_err(), "{name}");
         }

@@ -3,6 +3,7 @@
 use super::{caller::Caller, keyspace::Keyspace, path};
 use crate::client::prefix_end;
 use bytes::Bytes;
+use detcd_platform::host_name;
 use detcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseRevokeResponse, Member, MemberListResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
@@ -29,11 +30,6 @@ pub struct Members {
     ttl: i64,
     /// The lease of the registration, or 0.
     lease: AtomicI64,
-}
-
-fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim_end().to_owned()
 }
 
 impl Members {

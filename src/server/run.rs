@@ -179,7 +179,7 @@ pub async fn start(
     // The member's start may have replaced the file.
     drop(backend);
     let backend = startup::lock_backend(FILES, folder, true)?;
-    crate::process::end_huge_pages();
+    detcd_platform::disable_huge_pages();
     let marking = Arc::new((forcing, machine, OnceCell::new()));
 
     let mut reloads = certificates.reloads();

@@ -1,6 +1,6 @@
 //! `etcd --archive` and `etcdutl archive` on a folder, and a bucket that does not answer.
 use crate::support::{
-    Folder, Member, TIMEOUT, alone, error_of, etcdutl, free_port, hash_kv, json, retry, started_cluster,
+    Member, TIMEOUT, TempDir, alone, error_of, etcdutl, free_port, hash_kv, json, retry, started_cluster,
     stdout_of,
 };
 use std::{
@@ -12,7 +12,7 @@ use std::{
 };
 
 /// Creates the folder of an archive, and returns its URL.
-fn archive_in(folder: &Folder) -> String {
+fn archive_in(folder: &TempDir) -> String {
     let path = folder.path().join("archive");
     fs::create_dir(&path).unwrap();
     format!("file://{}", path.display())
@@ -41,7 +41,7 @@ fn keys(member: &Member) -> String {
 }
 
 /// Starts the only member of a cluster with a state of the archive.
-fn restored(folder: &Folder, url: &str, moment: &[&str], flags: &[&str]) -> Member {
+fn restored(folder: &TempDir, url: &str, moment: &[&str], flags: &[&str]) -> Member {
     let (mut member, file) = (alone(folder), folder.path().join("saved.db"));
     stdout_of(etcdutl(&[&["archive", "restore", url, file.to_str().unwrap()], moment].concat()));
     let data = format!("--data-dir={}", member.setting("data-dir"));
@@ -50,7 +50,7 @@ fn restored(folder: &Folder, url: &str, moment: &[&str], flags: &[&str]) -> Memb
     member
 }
 
-fn lone(folder: &Folder, url: &str) -> Member {
+fn lone(folder: &TempDir, url: &str) -> Member {
     let mut member = alone(folder);
     for flag in [&format!("--archive={url}"), "--archive-interval=50ms", "--archive-restore"] {
         member.flag(flag);
@@ -66,7 +66,7 @@ fn refusal(member: &mut Member) -> String {
 
 #[test]
 fn a_deleted_prefix_comes_back_although_the_leader_died_in_between() {
-    let folder = Folder::new("archive-cluster");
+    let folder = TempDir::new("archive-cluster");
     let url = archive_in(&folder);
     let mut members = started_cluster(&folder, 3, &[&format!("--archive={url}"), "--archive-interval=50ms"]);
     await_revision(&url, 1);
@@ -96,7 +96,7 @@ fn a_deleted_prefix_comes_back_although_the_leader_died_in_between() {
     assert_eq!((changes.lines().count(), deletion["revision"].as_u64()), (2, Some(before.1 + 1)));
     let verified = stdout_of(etcdutl(&["archive", "verify", &url]));
     assert!(verified.ends_with("The archive is sound.\n") && !verified.contains("gap"), "{verified}");
-    let (earlier, later) = (Folder::new("archive-earlier"), Folder::new("archive-later"));
+    let (earlier, later) = (TempDir::new("archive-earlier"), TempDir::new("archive-later"));
     let member = restored(&earlier, &url, &[&format!("--revision={}", before.1)], &["--keep-revisions"]);
     assert_eq!((hash_kv(&member), keys(&member)), (before, "/app/1 /app/2".to_owned()));
     assert_eq!(keys(&restored(&later, &url, &["--time", deletion["time"].as_str().unwrap()], &[])), "");
@@ -104,7 +104,7 @@ fn a_deleted_prefix_comes_back_although_the_leader_died_in_between() {
 
 #[test]
 fn a_member_uploads_its_last_entries_when_it_stops() {
-    let folder = Folder::new("archive-stop");
+    let folder = TempDir::new("archive-stop");
     let (url, mut member) = (archive_in(&folder), alone(&folder));
     member.flag(&format!("--archive={url}"));
     member.flag("--archive-interval=1h");
@@ -118,7 +118,7 @@ fn a_member_uploads_its_last_entries_when_it_stops() {
 
 #[test]
 fn a_lone_member_restores_itself_and_its_revisions_rise() {
-    let folder = Folder::new("archive-lone");
+    let folder = TempDir::new("archive-lone");
     let url = archive_in(&folder);
     let mut member = lone(&folder, &url);
     member.flag(&format!("--wal-dir={}", folder.path().join("log").display()));
@@ -148,7 +148,7 @@ fn a_lone_member_restores_itself_and_its_revisions_rise() {
 
 #[test]
 fn a_lone_member_does_not_start_in_doubt() {
-    let folder = Folder::new("archive-doubt");
+    let folder = TempDir::new("archive-doubt");
     let url = archive_in(&folder);
     assert!(refusal(&mut lone(&folder, &format!("{url}/unmounted"))).contains("does not exist"));
 
@@ -157,7 +157,7 @@ fn a_lone_member_does_not_start_in_doubt() {
     first.flag("--archive-interval=50ms");
     first.start_healthy();
     await_revision(&url, 1);
-    let other = Folder::new("archive-doubt-other");
+    let other = TempDir::new("archive-doubt-other");
     let mut second = lone(&other, &url);
     assert!(refusal(&mut second).contains("these peer URLs and this token make cluster"));
 
@@ -183,7 +183,7 @@ fn a_lone_member_does_not_start_in_doubt() {
 
 #[test]
 fn a_member_serves_while_its_bucket_does_not_answer() {
-    let (folder, silent) = (Folder::new("archive-silent"), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (folder, silent) = (TempDir::new("archive-silent"), TcpListener::bind("127.0.0.1:0").unwrap());
     let (mut member, endpoint) = (alone(&folder), format!("http://{}", silent.local_addr().unwrap()));
     member.flag("--archive=s3://backups/prod");
     member.start_with(&[
@@ -211,7 +211,7 @@ fn an_archive_of_format_1_opens_whole() {
         (&[], "3975228019, 1002403008", "/after\n\n/leased\n\n"),
     ];
     for (moment, hash, keys) in moments {
-        let folder = Folder::new("archive-format");
+        let folder = TempDir::new("archive-format");
         let member = restored(&folder, url, moment, &["--keep-revisions"]);
         let as_root = |args: &[&str]| stdout_of(member.etcdctl(&[&["--user=root:pw"], args].concat()));
         assert!(as_root(&["endpoint", "hashkv"]).contains(hash));

@@ -1,6 +1,6 @@
 //! Users, roles and tokens over gRPC.
 
-use crate::support::{Folder, Member, cluster, started, started_cluster};
+use crate::support::{Member, TempDir, cluster, started, started_cluster};
 use detcd_core::auth::Principal;
 use detcd_driver::Signer as _;
 use detcd_proto::{
@@ -150,7 +150,7 @@ async fn grant(auth: &mut AuthClient<Named>, kind: Type, key: &str, range_end: &
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_restrict_users() {
-    let folder = Folder::new("auth");
+    let folder = TempDir::new("auth");
     let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     assert_eq!(token(&member, "ann", "annpw").await, {
@@ -236,7 +236,7 @@ async fn permissions_restrict_users() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_needs_permission_for_its_keys() {
-    let folder = Folder::new("auth-leases");
+    let folder = TempDir::new("auth-leases");
     let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     anonymous.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
@@ -283,7 +283,7 @@ async fn a_lease_needs_permission_for_its_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_root_manages_users_and_roles() {
-    let folder = Folder::new("auth-users");
+    let folder = TempDir::new("auth-users");
     let member = started(&folder, &["--bcrypt-cost=4"]);
     let mut anonymous = create_users(&member).await;
     anonymous.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
@@ -347,7 +347,7 @@ async fn only_root_manages_users_and_roles() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_accepts_a_simple_token_until_it_restarts() {
-    let folder = Folder::new("auth-three");
+    let folder = TempDir::new("auth-three");
     let mut members = started_cluster(&folder, 3, &["--bcrypt-cost=4"]);
     create_users(&members[0]).await.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     for from in &members {
@@ -372,7 +372,7 @@ async fn every_member_accepts_a_simple_token_until_it_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_jwt_survives_a_restart_and_expires_with_the_auth_revision() {
-    let folder = Folder::new("auth-signed");
+    let folder = TempDir::new("auth-signed");
     let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime-tokio/src/jwt/testdata");
     let mut members = cluster(&folder, 3);
     for (number, member) in members.iter_mut().enumerate() {
@@ -406,7 +406,7 @@ async fn a_jwt_survives_a_restart_and_expires_with_the_auth_revision() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_jwt_from_the_time_after_a_backup_cannot_read() {
-    let folder = Folder::new("auth-later");
+    let folder = TempDir::new("auth-later");
     let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime-tokio/src/jwt/testdata");
     let mut member = started(
         &folder,

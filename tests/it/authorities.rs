@@ -1,6 +1,6 @@
 //! Calls with the invalid `:authority` headers of real clients. Rust clients cannot send them, so the tests write HTTP/2
 //! frames.
-use crate::support::{Folder, started};
+use crate::support::{TempDir, started};
 use detcd_proto::{Message as _, etcdserverpb as pb};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -73,7 +73,7 @@ async fn connect(address: &str) -> TcpStream {
 
 #[tokio::test]
 async fn calls_with_invalid_authorities_are_served() {
-    let folder = Folder::new("authorities");
+    let folder = TempDir::new("authorities");
     let member = started(&folder, &[]);
     assert!(member.etcdctl(&["put", "a", "found"]).status.success());
     // `#initially=[127.0.0.1:2379]` in Huffman code, as client/v3 3.5.0 sends it.

@@ -1,6 +1,6 @@
 //! A member that missed compacted log entries catches up with a snapshot.
 
-use crate::support::{Folder, Member, TIMEOUT, started_cluster};
+use crate::support::{Member, TIMEOUT, TempDir, started_cluster};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::api::grpc::clients::MaintenanceClient;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ async fn hash_kv(member: &Member) -> (u32, i64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_behind_the_log_catches_up_by_a_snapshot() {
-    let folder = Folder::new("catch-up");
+    let folder = TempDir::new("catch-up");
     let mut members = started_cluster(&folder, 3, &["--snapshot-count=40", "--snapshot-catchup-entries=10"]);
     put(&members[0], 0, 30).await;
     members[2].kill();

@@ -1,15 +1,15 @@
 //! Members that write checkpoints frequently are killed under load.
 
 use crate::support::{
-    Folder, Member,
+    Member, TempDir,
     load::{Load, check, start},
     started_cluster,
 };
 use detcd_proto::etcdserverpb as pb;
 use std::{fs, time::Duration};
 
-fn eager(name: &str, count: usize) -> (Folder, Vec<Member>) {
-    let folder = Folder::new(name);
+fn eager(name: &str, count: usize) -> (TempDir, Vec<Member>) {
+    let folder = TempDir::new(name);
     let members = started_cluster(&folder, count, &["--snapshot-count=40"]);
     (folder, members)
 }

@@ -1,5 +1,5 @@
 //! The socket defaults of the programs, seen from outside.
-use crate::support::{self, Folder, alone, cluster, free_port, limited, load, not_tested, proxy, stdout_of};
+use crate::support::{self, TempDir, alone, cluster, free_port, limited, load, proxy, stdout_of};
 use std::{
     fs,
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -9,7 +9,9 @@ use std::{
 };
 
 fn has_ipv6() -> bool {
-    TcpListener::bind("[::1]:0").inspect_err(|_| not_tested("this machine has no address ::1")).is_ok()
+    TcpListener::bind("[::1]:0")
+        .inspect_err(|_| detcd_test_cluster::skip("this machine has no address ::1").unwrap())
+        .is_ok()
 }
 
 fn port_of(address: &str) -> u16 {
@@ -47,7 +49,7 @@ fn wait_for_keepalive(process: u32, connections_min: usize, idle: u64) {
 
 #[test]
 fn every_connection_has_tcp_keepalive() {
-    let folder = Folder::new("keepalive");
+    let folder = TempDir::new("keepalive");
     let (mut members, metrics) = (cluster(&folder, 2), format!("127.0.0.1:{}", free_port()));
     members[0].flag(&format!("--listen-metrics-urls=http://{metrics}"));
     load::start(&mut members);
@@ -74,7 +76,7 @@ fn members_that_listen_on_the_ipv4_wildcard_form_a_cluster_over_ipv6() {
     if !has_ipv6() {
         return;
     }
-    let folder = Folder::new("ipv6");
+    let folder = TempDir::new("ipv6");
     let mut members = cluster(&folder, 3);
     // IPv6, IPv6 with a zone, and a name.
     let hosts = ["[::1]", "[::1%25lo]", "localhost"];
@@ -112,7 +114,7 @@ fn the_soft_limit_is_raised_but_not_for_children() {
         let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
         line.split_whitespace().nth(3).unwrap().to_string()
     };
-    let (folder, limits) = (Folder::new("soft-limit"), Some((100, 500)));
+    let (folder, limits) = (TempDir::new("soft-limit"), Some((100, 500)));
     let mut processes = vec![alone(&folder)];
     processes.extend(["gateway", "grpc-proxy"].map(|kind| proxy(&folder, kind, &processes, &[])));
     for process in &mut processes {
@@ -144,7 +146,7 @@ fn the_soft_limit_is_raised_but_not_for_children() {
 
 #[test]
 fn a_member_with_few_descriptors_warns_and_serves() {
-    let folder = Folder::new("low-limit");
+    let folder = TempDir::new("low-limit");
     let mut member = alone(&folder);
     member.descriptors = Some((64, 64));
     member.start_healthy();
@@ -155,7 +157,7 @@ fn a_member_with_few_descriptors_warns_and_serves() {
 #[test]
 fn a_failed_accept_is_logged_and_repeated() {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
-    let folder = Folder::new("accept-errors");
+    let folder = TempDir::new("accept-errors");
     let mut member = alone(&folder);
     member.descriptors = Some((500, 500));
     member.start_healthy();
@@ -174,7 +176,7 @@ fn a_failed_accept_is_logged_and_repeated() {
 
 #[test]
 fn the_gateway_frees_a_client_whose_server_has_closed() {
-    let folder = Folder::new("gateway-close");
+    let folder = TempDir::new("gateway-close");
     let mut members = vec![alone(&folder)];
     members[0].start_healthy();
     let mut gateway = proxy(&folder, "gateway", &members, &[]);

@@ -1,5 +1,5 @@
 //! etcdctl against a member that requires certificates.
-use crate::support::{Folder, Member, alone, etcdctl, etcdctl_command, free_port, proxy, retry, texts};
+use crate::support::{Member, TempDir, alone, etcdctl, etcdctl_command, free_port, proxy, retry, texts};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use std::{
     fs,
@@ -12,7 +12,7 @@ use std::{
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 
-fn authority(folder: &Folder, name: &str) -> Authority {
+fn authority(folder: &TempDir, name: &str) -> Authority {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -22,11 +22,11 @@ fn authority(folder: &Folder, name: &str) -> Authority {
 }
 
 /// Writes `NAME.crt` and `NAME.key`, for 127.0.0.1 and the file `sock`.
-fn issue(folder: &Folder, name: &str, by: &Authority) {
+fn issue(folder: &TempDir, name: &str, by: &Authority) {
     issue_to(folder, name, Some(name), by);
 }
 
-fn issue_to(folder: &Folder, name: &str, common_name: Option<&str>, by: &Authority) {
+fn issue_to(folder: &TempDir, name: &str, common_name: Option<&str>, by: &Authority) {
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_string(), "sock".to_string()]).unwrap();
     params.distinguished_name = DistinguishedName::new();
     if let Some(common_name) = common_name {
@@ -39,7 +39,7 @@ fn issue_to(folder: &Folder, name: &str, common_name: Option<&str>, by: &Authori
 }
 
 /// The flags as a client would give them; `-` leaves one out.
-fn flags(folder: &Folder, names: [&str; 3]) -> Vec<String> {
+fn flags(folder: &TempDir, names: [&str; 3]) -> Vec<String> {
     let given = ["cacert", "cert", "key"].into_iter().zip(names).filter(|(_, name)| *name != "-");
     given.map(|(flag, name)| format!("--{flag}={}", folder.path().join(name).display())).collect()
 }
@@ -51,7 +51,7 @@ fn run(endpoints: &str, flags: &[String], command: &str) -> Output {
 
 #[test]
 fn etcdctl_uses_certificates() {
-    let folder = Folder::new("ctl-tls");
+    let folder = TempDir::new("ctl-tls");
     let ca = authority(&folder, "ca");
     authority(&folder, "other");
     issue(&folder, "server", &ca);
@@ -114,7 +114,7 @@ fn etcdctl_uses_certificates() {
 
 #[test]
 fn an_unusable_key_is_explained() {
-    let folder = Folder::new("ctl-key");
+    let folder = TempDir::new("ctl-key");
     issue(&folder, "ann", &authority(&folder, "ca"));
     fs::write(folder.path().join("locked"), "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAA==\n").unwrap();
     fs::write(folder.path().join("ann.p12"), [0x30, 0x82, 0xff]).unwrap();
@@ -139,7 +139,7 @@ impl Drop for Ended {
 
 #[test]
 fn a_renewed_certificate_is_used_for_the_next_connection() {
-    let folder = Folder::new("ctl-renewed");
+    let folder = TempDir::new("ctl-renewed");
     let (old, new) = (authority(&folder, "old"), authority(&folder, "new"));
     issue(&folder, "server", &old);
     issue_to(&folder, "first", None, &old);

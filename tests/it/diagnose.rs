@@ -1,9 +1,9 @@
 //! `etcdctl diagnose`.
-use crate::support::{Folder, etcdctl, free_port, json, started};
+use crate::support::{TempDir, etcdctl, free_port, json, started};
 
 #[test]
 fn a_diagnosis_names_the_dead_endpoint_beside_a_live_member() {
-    let folder = Folder::new("diagnose");
+    let folder = TempDir::new("diagnose");
     let member = started(&folder, &[]);
     for key in ["/app/<script>", "/app/b", "/app/b"] {
         assert!(member.etcdctl(&["put", key, "value"]).status.success());

@@ -1,5 +1,5 @@
 //! Starts on data directories of a real etcd.
-use crate::support::{Folder, Member, alone, error_of, etcdutl, hash_kv, json, started, stdout_of};
+use crate::support::{Member, TempDir, alone, error_of, etcdutl, hash_kv, json, started, stdout_of};
 use std::{
     collections::BTreeMap,
     fs,
@@ -85,7 +85,7 @@ fn check(member: &Member, expected: &Expected) {
 #[test]
 fn a_start_imports_the_directory_of_etcd_once() {
     for version in VERSIONS {
-        let folder = Folder::new(&format!("in-place-{version}"));
+        let folder = TempDir::new(&format!("in-place-{version}"));
         let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out(version, &dir);
@@ -117,7 +117,7 @@ fn a_start_imports_the_directory_of_etcd_once() {
 #[test]
 fn a_member_with_a_purged_log_keeps_everything() {
     for version in ["3.4.23", "3.5.1"] {
-        let folder = Folder::new(&format!("purged-{version}"));
+        let folder = TempDir::new(&format!("purged-{version}"));
         let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let data = fixtures().join("purged").join(version);
@@ -170,7 +170,7 @@ fn an_interrupted_import_is_completed_or_repeated() {
         }),
     ];
     for (when, crash) in crashes {
-        let folder = Folder::new("cut-short");
+        let folder = TempDir::new("cut-short");
         let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out("3.5.1", &dir);
@@ -188,7 +188,7 @@ fn an_interrupted_import_is_completed_or_repeated() {
 
 /// Imports a directory in place by starting a member on it.
 fn import(dir: &Path) {
-    let folder = Folder::new("imports");
+    let folder = TempDir::new("imports");
     let mut member = alone(&folder);
     member.set("data-dir", dir.to_str().unwrap());
     member.start_healthy();
@@ -198,7 +198,7 @@ fn import(dir: &Path) {
 /// The log of an imported member starts after its only checkpoint, so the member cannot start without that.
 #[test]
 fn a_member_without_an_intact_checkpoint_does_not_start_empty() {
-    let folder = Folder::new("damaged-import");
+    let folder = TempDir::new("damaged-import");
     let mut member = alone(&folder);
     let from = folder.path().join("real");
     lay_out("3.7.1", &from);
@@ -224,7 +224,7 @@ fn a_member_without_an_intact_checkpoint_does_not_start_empty() {
 #[test]
 fn a_linked_log_directory_stays_on_its_disk() {
     for is_relative in [false, true] {
-        let folder = Folder::new("linked");
+        let folder = TempDir::new("linked");
         let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         let expected = lay_out("3.7.1", &dir);
@@ -248,7 +248,7 @@ fn a_linked_log_directory_stays_on_its_disk() {
 /// The directory stays unchanged, and the error says what to do.
 #[test]
 fn a_damaged_or_locked_directory_is_not_imported() {
-    let folder = Folder::new("error_of");
+    let folder = TempDir::new("error_of");
     let mut member = alone(&folder);
     let dir = PathBuf::from(member.setting("data-dir"));
     lay_out("3.5.1", &dir);
@@ -281,7 +281,7 @@ fn a_damaged_or_locked_directory_is_not_imported() {
 /// etcd 3.6 rejects snapshots and log entries of version 3.7, so a downgraded cluster must write neither.
 #[test]
 fn a_downgraded_cluster_has_a_checkpoint_of_the_older_version() {
-    let folder = Folder::new("goes-back");
+    let folder = TempDir::new("goes-back");
     let mut member = started(&folder, &[]);
     stdout_of(member.etcdctl(&["put", "k", "v"]));
     let versions = |member: &Member| json(&member.http_get("/version").unwrap().1);

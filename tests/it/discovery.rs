@@ -1,9 +1,9 @@
 //! Members that find each other through a discovery service.
-use crate::support::{Folder, cluster, started};
+use crate::support::{TempDir, cluster, started};
 
 #[test]
 fn members_find_each_other_in_the_registry_of_etcd() {
-    let (folder, other_folder) = (Folder::new("registry"), Folder::new("discovered"));
+    let (folder, other_folder) = (TempDir::new("registry"), TempDir::new("discovered"));
     let mut service = started(&folder, &[]);
     let mut members = cluster(&other_folder, 3);
     let entries: Vec<String> = members

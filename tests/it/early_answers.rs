@@ -1,5 +1,5 @@
 //! Answers to requests whose body the server does not want: the client gets them while it still sends.
-use crate::support::{Folder, Member, alone, proxy};
+use crate::support::{Member, TempDir, alone, proxy};
 use detcd_runtime_tokio::transport::{
     socket::Stream,
     tls::{Client, ClientFiles},
@@ -74,7 +74,7 @@ async fn ask_all(server: &Member, cases: &[(&str, &str, u16)]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_before_the_end_of_the_request_reaches_its_client() {
-    let folder = Folder::new("early-answers");
+    let folder = TempDir::new("early-answers");
     let mut member = alone(&folder);
     let plain = member.client.clone();
     let secure = format!("127.0.0.1:{}", crate::support::free_port());

@@ -1,5 +1,5 @@
 //! Rarely used requests.
-use crate::support::{Folder, Member, started, started_cluster};
+use crate::support::{Member, TempDir, started, started_cluster};
 use detcd_proto::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
 use detcd_runtime_tokio::api::grpc::clients::{ClusterClient, MaintenanceClient};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -11,7 +11,7 @@ fn range(key: &'static str, range_end: &'static str) -> pb::RangeRequest {
 
 #[tokio::test]
 async fn a_range_stream_has_the_content_of_the_range() {
-    let folder = Folder::new("streamed-range");
+    let folder = TempDir::new("streamed-range");
     let member = started(&folder, &[]);
     let mut kv = member.kv();
     for number in 0..100 {
@@ -58,7 +58,7 @@ async fn a_range_stream_has_the_content_of_the_range() {
 
 #[tokio::test]
 async fn the_leadership_moves_to_a_valid_transferee() {
-    let folder = Folder::new("move-leader");
+    let folder = TempDir::new("move-leader");
     let members = started_cluster(&folder, 3, &[]);
     let status = members[0].status().await.unwrap();
     let mut ids = Vec::new();
@@ -88,7 +88,7 @@ async fn the_leadership_moves_to_a_valid_transferee() {
 
 #[tokio::test]
 async fn invalid_membership_changes_have_etcds_errors() {
-    let folder = Folder::new("member-checks");
+    let folder = TempDir::new("member-checks");
     let member = started(&folder, &[]);
     let mut client = ClusterClient::new(member.channel());
     let list = client.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap().into_inner();
@@ -129,7 +129,7 @@ async fn storage_is(member: &Member, version: &str) {
 
 #[tokio::test]
 async fn a_downgrade_can_be_enabled_and_cancelled() {
-    let folder = Folder::new("downgrade");
+    let folder = TempDir::new("downgrade");
     let mut member = started(&folder, &[]);
     let mut client = MaintenanceClient::new(member.channel());
     let request = |action: DowngradeAction, version: &str| pb::DowngradeRequest {
@@ -179,7 +179,7 @@ async fn a_downgrade_can_be_enabled_and_cancelled() {
 
 #[tokio::test]
 async fn a_connection_with_too_many_pings_is_closed() {
-    let folder = Folder::new("pings");
+    let folder = TempDir::new("pings");
     let member = started(&folder, &[]);
     let mut connection = tokio::net::TcpStream::connect(&member.client).await.unwrap();
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
@@ -195,7 +195,7 @@ async fn a_connection_with_too_many_pings_is_closed() {
 
 #[tokio::test]
 async fn large_metadata_and_many_cancelled_calls_are_accepted() {
-    let folder = Folder::new("limits");
+    let folder = TempDir::new("limits");
     let member = started(&folder, &[]);
     let mut request = tonic::Request::new(range("k", ""));
     request.metadata_mut().insert("baggage", "x".repeat(100_000).parse().unwrap());
@@ -221,7 +221,7 @@ async fn large_metadata_and_many_cancelled_calls_are_accepted() {
 
 #[test]
 fn an_unhealthy_member_reports_the_reason() {
-    let folder = Folder::new("unwell");
+    let folder = TempDir::new("unwell");
     let member = started(&folder, &[]);
     let raised = member.http_post("/v3/maintenance/alarm", r#"{"action":1,"memberID":"1","alarm":2}"#);
     assert_eq!(raised.0, 200, "{}", raised.1);

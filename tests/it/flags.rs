@@ -1,5 +1,5 @@
 //! Flags with an effect on the process and its files.
-use crate::support::{Folder, Member, alone, etcdctl, etcdutl, free_port};
+use crate::support::{Member, TempDir, alone, etcdctl, etcdutl, free_port};
 use detcd_proto::etcdserverpb as pb;
 use std::{
     fs,
@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-fn one(folder: &Folder) -> (Member, PathBuf, PathBuf) {
+fn one(folder: &TempDir) -> (Member, PathBuf, PathBuf) {
     let mut member = alone(folder);
     let wals = folder.path().join("wals");
     member.flag(&format!("--wal-dir={}", wals.display()));
@@ -33,7 +33,7 @@ fn value(member: &Member) -> Vec<u8> {
 
 #[test]
 fn the_log_stays_in_its_dedicated_directory() {
-    let folder = Folder::new("wal-dir");
+    let folder = TempDir::new("wal-dir");
     let (mut member, data, wals) = one(&folder);
     member.start_healthy();
     assert!(member.etcdctl(&["put", "k", "v"]).status.success());
@@ -70,7 +70,7 @@ fn the_log_stays_in_its_dedicated_directory() {
 
 #[test]
 fn an_existing_log_is_not_replaced_by_a_dedicated_directory() {
-    let folder = Folder::new("late-wal-dir");
+    let folder = TempDir::new("late-wal-dir");
     let (mut member, data, wals) = one(&folder);
     let flag = member.setting("wal-dir").to_string();
     member.set("wal-dir", "");
@@ -125,7 +125,7 @@ fn an_existing_log_is_not_replaced_by_a_dedicated_directory() {
 #[test]
 fn an_import_puts_the_new_log_in_the_dedicated_directory() {
     for crash in [None, Some("before the old log moves"), Some("before the new log moves")] {
-        let folder = Folder::new("wal-dir-import");
+        let folder = TempDir::new("wal-dir-import");
         let (mut member, data, wals) = one(&folder);
         crate::directories::lay_out("3.7.1", &data);
         fs::rename(data.join("member/wal"), &wals).unwrap();
@@ -165,7 +165,7 @@ fn an_import_puts_the_new_log_in_the_dedicated_directory() {
 
 #[test]
 fn the_log_file_shows_slow_requests_in_the_given_format() {
-    let folder = Folder::new("slow-requests");
+    let folder = TempDir::new("slow-requests");
     let mut member = alone(&folder);
     let log = folder.path().join("etcd.log");
     for flag in [
@@ -210,7 +210,7 @@ fn the_log_file_shows_slow_requests_in_the_given_format() {
 
 #[tokio::test]
 async fn a_member_keeps_its_limits_and_serves_http_on_a_port_of_its_own() {
-    let folder = Folder::new("limits");
+    let folder = TempDir::new("limits");
     let mut member = alone(&folder);
     let http = format!("127.0.0.1:{}", free_port());
     for flag in [

@@ -1,6 +1,6 @@
 //! Idle connections, many more than a process has file descriptors.
 use crate::support::{
-    Folder, Member, TIMEOUT, alone, cluster, free_port, get, in_time, load, not_tested, proxy, put, stdout_of,
+    Member, TIMEOUT, TempDir, alone, cluster, free_port, get, in_time, load, proxy, put, stdout_of,
 };
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::{
@@ -93,9 +93,9 @@ fn assert_never_out_of_descriptors(process: &Member) {
 async fn a_cluster_outlasts_ten_thousand_idle_connections() {
     detcd::process::raise_open_files_limit();
     if descriptor_limit() < 14_000 {
-        return not_tested("the hard limit of file descriptors is below 14,000");
+        return detcd_test_cluster::skip("the hard limit of file descriptors is below 14,000").unwrap();
     }
-    let folder = Folder::new("flood");
+    let folder = TempDir::new("flood");
     let mut members = cluster(&folder, 3);
     let [second_clients, metrics] = [(); 2].map(|()| [(); 3].map(|()| format!("127.0.0.1:{}", free_port())));
     for (at, member) in members.iter_mut().enumerate() {
@@ -162,7 +162,7 @@ async fn a_cluster_outlasts_ten_thousand_idle_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn proxies_outlast_idle_connections() {
-    let folder = Folder::new("proxy-flood");
+    let folder = TempDir::new("proxy-flood");
     let mut members = vec![alone(&folder)];
     members[0].start_healthy();
     for kind in ["gateway", "grpc-proxy"] {

@@ -1,7 +1,7 @@
 //! Data directories and snapshots that earlier versions wrote open whole: core/tests/data/formats.
 use crate::{
     directories::{fixtures, lay_out_files},
-    support::{Folder, Member, alone, etcdutl, hash_kv, stdout_of},
+    support::{Member, TempDir, alone, etcdutl, hash_kv, stdout_of},
 };
 use std::{fs, path::Path};
 
@@ -29,7 +29,7 @@ fn directories_and_snapshots_of_earlier_versions_open_whole() {
             panic!("{line}")
         };
         let expected = (hash.parse().unwrap(), revision.parse().unwrap(), compacted.parse().unwrap());
-        let folder = Folder::new(&format!("formats-{version}"));
+        let folder = TempDir::new(&format!("formats-{version}"));
         let mut member = alone(&folder);
         lay_out_files(
             &formats.join(version).join("member"),

@@ -1,5 +1,5 @@
 //! A proxy of the environment, which alone knows the hosts behind it.
-use crate::support::{Folder, Member, cluster, etcdctl_command};
+use crate::support::{Member, TempDir, cluster, etcdctl_command};
 use std::{
     collections::BTreeSet,
     io::{Read as _, Write as _, copy},
@@ -54,7 +54,7 @@ fn forward(mut client: TcpStream, seen: &Seen) -> std::io::Result<()> {
 
 #[test]
 fn etcdctl_and_members_find_each_other_behind_a_proxy() {
-    let folder = Folder::new("forward-proxy");
+    let folder = TempDir::new("forward-proxy");
     let (url, seen) = start();
     let mut members = cluster(&folder, 2);
     for (number, member) in members.iter_mut().enumerate() {

@@ -1,14 +1,14 @@
 //! The JSON gateway of a real member. `http/gateway` has tests of the JSON mapping; tests/scripts/compare-gateway.sh compares all
 //! paths with a real etcd.
-use crate::support::{Folder, Member, started};
+use crate::support::{Member, TempDir, started};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpStream,
 };
 
-fn one(name: &str) -> (Folder, Member) {
-    let folder = Folder::new(&format!("gateway-{name}"));
+fn one(name: &str) -> (TempDir, Member) {
+    let folder = TempDir::new(&format!("gateway-{name}"));
     let member = started(&folder, &[]);
     (folder, member)
 }

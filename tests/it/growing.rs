@@ -1,6 +1,6 @@
 //! Membership changes under load: a cluster grows from one member to three, replaces one, and shrinks to one.
 
-use crate::support::{Folder, Member, cluster, etcdctl, free_port, retry, started_cluster};
+use crate::support::{Member, TempDir, cluster, etcdctl, free_port, retry, started_cluster};
 use detcd_proto::etcdserverpb as pb;
 use std::{
     sync::{
@@ -40,7 +40,7 @@ fn id_in(output: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_changes_lose_no_acknowledged_write() {
-    let folder = Folder::new("growing");
+    let folder = TempDir::new("growing");
     let mut members = cluster(&folder, 1);
     members[0].start_healthy();
     let listed = Arc::new(Mutex::new(vec![members[0].client.clone()]));
@@ -135,12 +135,12 @@ async fn membership_changes_lose_no_acknowledged_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_needs_the_right_member_list_and_force_new_cluster_drops_the_others() {
-    let folder = Folder::new("joining");
+    let folder = TempDir::new("joining");
     let mut members = started_cluster(&folder, 3, &[]);
     assert!(members[1].etcdctl(&["put", "k", "v"]).status.success());
 
     // The cluster does not have this member.
-    let elsewhere = Folder::new("joining-outsider");
+    let elsewhere = TempDir::new("joining-outsider");
     let mut outsider = cluster(&elsewhere, 1).remove(0);
     let peers: Vec<String> = String::from_utf8(members[0].etcdctl(&["member", "list"]).stdout)
         .unwrap()

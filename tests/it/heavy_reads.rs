@@ -1,5 +1,5 @@
 //! Reads that exceed the inline budget, on a real server.
-use crate::support::{Folder, Member, in_time, json, started};
+use crate::support::{Member, TempDir, in_time, json, started};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use detcd_runtime_tokio::api::grpc::clients::KvClient;
@@ -17,7 +17,7 @@ fn txn(operations: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     pb::TxnRequest { success, ..Default::default() }
 }
 
-async fn filled(folder: &Folder, flags: &[&str]) -> Member {
+async fn filled(folder: &TempDir, flags: &[&str]) -> Member {
     let member = started(folder, flags);
     for first in (0..KEYS).step_by(100) {
         let puts = (first..first + 100).map(|nth| crate::support::put(&format!("k{nth:04}"), &value(nth)));
@@ -36,7 +36,7 @@ fn by_value(limit: i64) -> pb::RangeRequest {
 
 #[tokio::test]
 async fn large_responses_are_complete_in_every_encoding() {
-    let folder = Folder::new("heavy-encodings");
+    let folder = TempDir::new("heavy-encodings");
     // Under a limit, all but the first slice of a range is read while it is sent.
     let member = filled(&folder, &["--memory-limit-bytes=2000000000"]).await;
     let all = in_time(member.kv().range(everything())).await.unwrap().into_inner();
@@ -71,7 +71,7 @@ async fn large_responses_are_complete_in_every_encoding() {
 #[tokio::test]
 async fn a_heavy_read_stops_with_its_caller_and_the_log_names_it() {
     const RANGES: usize = 10_000;
-    let folder = Folder::new("heavy-cancelled");
+    let folder = TempDir::new("heavy-cancelled");
     let member = filled(&folder, &["--warning-unary-request-duration=1ms", "--max-txn-ops=10000"]).await;
     let request = txn(vec![Request::RequestRange(by_value(1)); RANGES]);
     let started = |member: &Member| {

@@ -1,6 +1,6 @@
 //! The gate `LearnerReads`.
 
-use crate::support::{Folder, Member, error_of, free_port, get, in_time, put, retry, started, stdout_of};
+use crate::support::{Member, TempDir, error_of, free_port, get, in_time, put, retry, started, stdout_of};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
@@ -9,7 +9,7 @@ const REFUSED: &str = "etcdserver: rpc not supported for learner";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_serves_reads_and_says_when_it_is_cut_off() {
-    let folder = Folder::new("learners");
+    let folder = TempDir::new("learners");
     let mut voter = started(&folder, &[]);
     let peer = free_port();
     let added =

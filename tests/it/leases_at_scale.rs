@@ -1,5 +1,7 @@
 //! Many renewals on one stream: at the leader, through a follower and a proxy, and while the leader hangs.
-use crate::support::{Folder, Member, cluster, free_port, in_time, load, proxy, put, started_cluster};
+use crate::support::{
+    Member, Signal, TempDir, cluster, free_port, in_time, load, proxy, put, started_cluster,
+};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::api::grpc::clients::LeaseClient;
 use futures_util::{StreamExt as _, stream};
@@ -59,7 +61,7 @@ fn bytes_to_peers(member: &Member) -> f64 {
 #[tokio::test]
 async fn the_renewals_of_a_stream_share_read_index_rounds() {
     const RENEWALS: i64 = 20_000;
-    let folder = Folder::new("renewal-rounds");
+    let folder = TempDir::new("renewal-rounds");
     let mut members = started_cluster(&folder, 3, &[]);
     prepare(&mut members).await;
     let mut proxy = proxy(&folder, "grpc-proxy", &members[..1], &[]);
@@ -75,7 +77,7 @@ async fn the_renewals_of_a_stream_share_read_index_rounds() {
 
 #[tokio::test]
 async fn expired_leases_are_reported_once_they_are_revoked() {
-    let folder = Folder::new("renewal-expired");
+    let folder = TempDir::new("renewal-expired");
     let mut members = started_cluster(&folder, 3, &[]);
     prepare(&mut members).await;
     // More than the leader revokes at once, so that some renewals wait for their revocation.
@@ -98,7 +100,7 @@ async fn expired_leases_are_reported_once_they_are_revoked() {
 
 #[tokio::test]
 async fn a_wait_for_a_leader_that_hangs_ends_with_the_election() {
-    let folder = Folder::new("renewal-old-leader");
+    let folder = TempDir::new("renewal-old-leader");
     // No call to the old leader times out during the test.
     let mut members = started_cluster(&folder, 3, &["--raft-read-timeout=1h"]);
     prepare(&mut members).await;
@@ -109,7 +111,7 @@ async fn a_wait_for_a_leader_that_hangs_ends_with_the_election() {
         async move { drop(kv.put(pb::PutRequest { lease: 1, ..put(key, "") }).await.unwrap()) }
     };
     stream::iter(keys.iter().map(String::as_str)).for_each_concurrent(500, attach).await;
-    members[0].signal("STOP");
+    members[0].signal(Signal::STOP).unwrap();
     let ask = async |member: &Member| {
         let mut client = LeaseClient::new(member.channel());
         let time_to_live = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 1, keys: true });
@@ -154,7 +156,7 @@ fn relay_without_batches(listener: TcpListener, to: String, relayed: Arc<Relayed
 #[tokio::test]
 async fn a_leader_without_batches_gets_single_renewals_on_kept_connections() {
     const RENEWALS: usize = 3000;
-    let folder = Folder::new("renewal-singles");
+    let folder = TempDir::new("renewal-singles");
     let (mut members, relayed) = (cluster(&folder, 2), Arc::<Relayed>::default());
     for member in &mut members {
         let listener = TcpListener::bind(&member.setting("listen-peer-urls")["http://".len()..]).unwrap();

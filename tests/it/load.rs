@@ -1,12 +1,12 @@
 //! The load generator of `cargo xtask bench`, whose requests a server must answer.
 
-use crate::support::{Folder, started};
+use crate::support::{TempDir, started};
 use detcd_loadgen::{Amount, BATCH_KEYS, Heavy, Kind, Load, RANGE_KEYS, Request, Stall, run};
 use std::time::Duration;
 
 #[test]
 fn the_load_generator_gets_right_responses_of_every_kind() {
-    let folder = Folder::new("load");
+    let folder = TempDir::new("load");
     let member = started(&folder, &[]);
     let load = |kind, amount| Load {
         address: member.client.clone(),
@@ -44,7 +44,7 @@ fn the_load_generator_gets_right_responses_of_every_kind() {
 #[test]
 fn every_heavy_client_is_served() {
     for (name, heavy) in Heavy::ALL {
-        let folder = Folder::new(name);
+        let folder = TempDir::new(name);
         let member = started(&folder, &[]);
         let keys = if heavy == Heavy::Delete { 5000 } else { 300 };
         let (time, rest) = (Duration::from_millis(100), Duration::ZERO);

@@ -1,5 +1,5 @@
 //! The Lock and Election services, and etcdctl's commands for them.
-use crate::support::{Folder, Member, in_time, started, texts};
+use crate::support::{Member, TempDir, in_time, started, texts};
 use detcd_proto::{
     etcdserverpb as pb,
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
@@ -50,7 +50,7 @@ fn unknown<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
 
 #[tokio::test]
 async fn a_lock_is_granted_in_the_order_of_requests() {
-    let folder = Folder::new("locks-order");
+    let folder = TempDir::new("locks-order");
     let member = started(&folder, &[]);
     let mut locks = LockClient::new(member.channel());
     let lock = |lease: i64| LockRequest { name: "l".into(), lease };
@@ -101,7 +101,7 @@ async fn a_lock_is_granted_in_the_order_of_requests() {
 
 #[tokio::test]
 async fn invalid_requests_have_etcds_errors() {
-    let folder = Folder::new("locks-odd");
+    let folder = TempDir::new("locks-odd");
     let member = started(&folder, &[]);
     let mut locks = LockClient::new(member.channel());
     let unknown_lease = locks.lock(LockRequest { name: "l".into(), lease: 7 }).await;
@@ -129,7 +129,7 @@ async fn invalid_requests_have_etcds_errors() {
 
 #[tokio::test]
 async fn an_election_is_won_proclaimed_observed_and_resigned() {
-    let folder = Folder::new("elections");
+    let folder = TempDir::new("elections");
     let member = started(&folder, &[]);
     let mut elections = ElectionClient::new(member.channel());
     let name = || LeaderRequest { name: "e".into() };
@@ -202,7 +202,7 @@ fn etcdctl(member: &Member, args: &[&str]) -> Child {
 
 #[tokio::test]
 async fn etcdctl_holds_locks_and_campaigns() {
-    let folder = Folder::new("locks-etcdctl");
+    let folder = TempDir::new("locks-etcdctl");
     let member = started(&folder, &[]);
     let mut holder = etcdctl(&member, &["lock", "l"]);
     let held = first_line(&mut holder);

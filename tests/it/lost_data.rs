@@ -1,5 +1,5 @@
 //! Procedures that must not lose an acknowledged write: copies of `member/snap/db`, and restarts after a lost disk.
-use crate::support::{Folder, Member, alone, etcdutl, retry, started, started_cluster, stdout_of};
+use crate::support::{Member, TempDir, alone, etcdutl, retry, started, started_cluster, stdout_of};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -19,7 +19,7 @@ fn keys(member: &Member) -> Vec<String> {
 }
 
 /// A stopped member whose data directory is restored from a copy of `db`.
-fn restored(folder: &Folder, copy: &Path) -> Member {
+fn restored(folder: &TempDir, copy: &Path) -> Member {
     let member = alone(folder);
     let flags = ["name", "data-dir", "initial-cluster", "initial-advertise-peer-urls"];
     let flags = flags.map(|flag| format!("--{flag}={}", member.setting(flag)));
@@ -31,7 +31,7 @@ fn restored(folder: &Folder, copy: &Path) -> Member {
 
 #[test]
 fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
-    let [first, second, third] = ["db-first", "db-second", "db-third"].map(Folder::new);
+    let [first, second, third] = ["db-first", "db-second", "db-third"].map(TempDir::new);
     let (mut member, copy) = (started(&first, &[]), first.path().join("copy.db"));
     retry(&member, &["put", "a", "1"]);
     assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
@@ -73,7 +73,7 @@ fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
 
 #[test]
 fn a_wal_that_ends_before_the_stop_copy_is_refused() {
-    let folder = Folder::new("db-ahead");
+    let folder = TempDir::new("db-ahead");
     let mut member = started(&folder, &[]);
     let wal = Path::new(member.setting("data-dir")).join("member/wal/0000000000000000-0000000000000000.wal");
     retry(&member, &["put", "a", "1"]);
@@ -88,7 +88,7 @@ fn a_wal_that_ends_before_the_stop_copy_is_refused() {
 
 #[test]
 fn an_empty_member_that_reached_no_peer_at_its_start_does_not_vote() {
-    let folder = Folder::new("empty-votes");
+    let folder = TempDir::new("empty-votes");
     let mut members = started_cluster(&folder, 3, &[]);
     (0..3).for_each(|_| drop(retry(&members[2], &["put", "before", "x"])));
     members[2].kill();
@@ -106,7 +106,7 @@ fn an_empty_member_that_reached_no_peer_at_its_start_does_not_vote() {
 
 #[test]
 fn two_histories_are_reported_once_and_both_stay() {
-    let folder = Folder::new("two-histories");
+    let folder = TempDir::new("two-histories");
     let mut members = started_cluster(&folder, 3, &[]);
     (0..10).for_each(|_| drop(retry(&members[0], &["put", "old", "x"])));
     members[0].kill();

@@ -1,6 +1,6 @@
 //! A member with more data than its memory limit. The limit is given by the flag, so no control group is needed.
 
-use crate::support::{Folder, Member, alone, error_of, hash_kv, in_time, json, put, started, stdout_of};
+use crate::support::{Member, TempDir, alone, error_of, hash_kv, in_time, json, put, started, stdout_of};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
@@ -23,7 +23,7 @@ fn metric(member: &Member, name: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_beyond_the_limit_is_written_read_and_recovered() {
-    let folder = Folder::new("memory");
+    let folder = TempDir::new("memory");
     let mut member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
     assert!(member.log_text().contains("the quota does not fit the memory limit"));
     for first in (0..KEYS).step_by(100) {
@@ -53,7 +53,7 @@ async fn data_beyond_the_limit_is_written_read_and_recovered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
-    let folder = Folder::new("memory-unread");
+    let folder = TempDir::new("memory-unread");
     let member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
     let mut watches = Vec::new();
     for number in 0..8 {
@@ -96,7 +96,7 @@ async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_of_many_slices_is_one_json_object() {
-    let folder = Folder::new("memory-json");
+    let folder = TempDir::new("memory-json");
     let member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
     for number in 0..60 {
         member.kv().put(put(&key(number), &"v".repeat(30_000))).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_range_of_many_slices_is_one_json_object() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_names_the_limit_that_its_data_needs() {
-    let folder = Folder::new("memory-lowered");
+    let folder = TempDir::new("memory-lowered");
     let mut member = started(&folder, &["--snapshot-count=5"]);
     for first in (0..4_000).step_by(100) {
         let op = |number| pb::RequestOp {
@@ -146,7 +146,7 @@ async fn a_start_names_the_limit_that_its_data_needs() {
 
 #[test]
 fn a_limit_that_no_member_fits_ends_the_start() {
-    let folder = Folder::new("memory-low");
+    let folder = TempDir::new("memory-low");
     let mut member = alone(&folder);
     member.flag("--memory-limit-bytes=512");
     member.start();

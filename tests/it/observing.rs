@@ -1,5 +1,5 @@
 //! The audit log of a member, its traces, the steps of slow requests, and profiles.
-use crate::support::{Folder, Member, alone, started};
+use crate::support::{Member, TempDir, alone, started};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{HeaderMap, Request, Response, body::Incoming, header, server::conn::http2, service::service_fn};
@@ -47,7 +47,7 @@ fn contains(data: &[u8], part: &[u8]) -> bool {
 /// The collector must answer while the member stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn calls_are_audited_traced_and_timed() {
-    let folder = Folder::new("observing");
+    let folder = TempDir::new("observing");
     let (address, mut exports) = collector().await;
     let mut member = alone(&folder);
     let audit = folder.path().join("audit/calls.log");
@@ -124,7 +124,7 @@ fn profile(member: &Member, path: &str) -> Vec<u8> {
 
 #[test]
 fn profiles_name_the_functions_of_the_member() {
-    let folder = Folder::new("profiles");
+    let folder = TempDir::new("profiles");
     let mut member = started(&folder, &[]);
     assert_eq!(member.http_get("/debug/pprof/").unwrap().0, 404);
     member.terminate();

@@ -1,6 +1,6 @@
 //! `--peer-cert-allowed-cn` holds for each connection between members, in both directions.
 use crate::{
-    support::{Folder, alone},
+    support::{TempDir, alone},
     tls::issue,
 };
 use detcd_runtime_tokio::transport::{
@@ -20,7 +20,7 @@ const REFUSED: usize = 5;
 /// Starts a member that allows only the name `member`, beside one that shows another name. Returns whether the other one was
 /// sent a message, and whether it got an answer.
 async fn exchange(variables: &[(&str, &str)]) -> (bool, bool) {
-    let folder = Folder::new("peer-names");
+    let folder = TempDir::new("peer-names");
     issue(folder.path(), &["member", "other"]);
     let file = |name: &str| folder.path().join(name).display().to_string();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,7 +1,7 @@
 //! Members that stop while clients write, as in a rolling restart. A write that was refused must not have been done, or
 //! its client does it twice. `STOPS=100` stops each of them so often.
 
-use crate::support::{Folder, Member, started_cluster};
+use crate::support::{Member, TempDir, started_cluster};
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb as pb;
 use serde_json::{Value, json};
@@ -97,7 +97,7 @@ fn leader(members: &[Member], runtime: &Runtime) -> usize {
 
 fn stop_under_load(size: usize) {
     let stops = std::env::var("STOPS").map_or(2, |stops| stops.parse().expect("STOPS is a number"));
-    let folder = Folder::new("planned-stop");
+    let folder = TempDir::new("planned-stop");
     let mut members = started_cluster(&folder, size, &[]);
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();

@@ -1,5 +1,5 @@
 //! `etcd gateway` and `etcd grpc-proxy` in front of members.
-use crate::support::{Folder, Member, alone, cluster, etcdctl, get, proxy, put, started_cluster, stdout_of};
+use crate::support::{Member, TempDir, alone, cluster, etcdctl, get, proxy, put, started_cluster, stdout_of};
 use detcd_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     mvccpb::event::EventType,
@@ -24,7 +24,7 @@ use tonic::{
     },
 };
 
-fn started_proxy(folder: &Folder, members: &[Member], flags: &[&str]) -> Member {
+fn started_proxy(folder: &TempDir, members: &[Member], flags: &[&str]) -> Member {
     let mut proxy = proxy(folder, "grpc-proxy", members, flags);
     proxy.start_healthy();
     proxy
@@ -75,7 +75,7 @@ fn create(key: &str) -> pb::WatchCreateRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_share_one_watch_of_the_member() {
-    let folder = Folder::new("proxy-watch");
+    let folder = TempDir::new("proxy-watch");
     let members = started_cluster(&folder, 1, &[]);
     let proxy = started_proxy(&folder, &members, &[]);
     let mut kv = proxy.kv();
@@ -137,7 +137,7 @@ async fn many_watchers_share_one_watch_of_the_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_on_every_key_and_no_client_sees_it() {
-    let folder = Folder::new("proxy-namespace");
+    let folder = TempDir::new("proxy-namespace");
     let members = started_cluster(&folder, 1, &[]);
     let proxy = started_proxy(&folder, &members, &["--namespace=app/"]);
     let (mut kv, mut direct) = (proxy.kv(), members[0].kv());
@@ -192,7 +192,7 @@ async fn a_namespace_is_on_every_key_and_no_client_sees_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_the_proxy_do_not_notice_that_a_member_dies() {
-    let folder = Folder::new("proxy-kill");
+    let folder = TempDir::new("proxy-kill");
     let mut members = started_cluster(&folder, 3, &["--heartbeat-interval=40", "--election-timeout=400"]);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=60", "--advertise-client-url=127.0.0.1:1"];
     let proxy = started_proxy(&folder, &members, &flags);
@@ -242,7 +242,7 @@ async fn clients_of_the_proxy_do_not_notice_that_a_member_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_can_neither_unpack_nor_add_up_to_more_than_the_limit() {
-    let folder = Folder::new("proxy-limits");
+    let folder = TempDir::new("proxy-limits");
     let members = cluster(&folder, 1);
     // A member that never answers: the proxy refuses these requests by itself.
     let _silent = TcpListener::bind(&members[0].client).unwrap();
@@ -267,7 +267,7 @@ async fn a_request_can_neither_unpack_nor_add_up_to_more_than_the_limit() {
 
 #[test]
 fn a_proxy_that_waits_for_the_cluster_ends_by_a_signal() {
-    let folder = Folder::new("proxy-signal");
+    let folder = TempDir::new("proxy-signal");
     let members = cluster(&folder, 1);
     let _silent = TcpListener::bind(&members[0].client).unwrap();
     let mut proxy = proxy(&folder, "grpc-proxy", &members, &["--experimental-serializable-ordering"]);
@@ -280,7 +280,7 @@ fn a_proxy_that_waits_for_the_cluster_ends_by_a_signal() {
 
 #[test]
 fn the_gateway_leaves_out_an_endpoint_until_it_is_back() {
-    let folder = Folder::new("gateway");
+    let folder = TempDir::new("gateway");
     let mut members = cluster(&folder, 1);
     let lost = alone(&folder);
     members[0].start_healthy();

@@ -1,5 +1,5 @@
 //! `--record`: the files of the recorder, and their replay by the same core.
-use crate::support::{Folder, alone};
+use crate::support::{TempDir, alone};
 use bytes::Bytes;
 use detcd_core::{ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Ticket};
 use detcd_driver::recorder::{self, Group, Replayer, read_head};
@@ -10,7 +10,7 @@ use detcd_proto::etcdserverpb::{
 use detcd_runtime_tokio::process::recorder::{Recorder, Settings};
 use std::{fs, path::PathBuf, thread, time::Duration};
 
-fn settings(folder: &Folder, bytes_max: u64) -> Settings {
+fn settings(folder: &TempDir, bytes_max: u64) -> Settings {
     let folder = folder.path().join("recording");
     Settings { folder, bytes_max, age_max: Duration::ZERO, hides_values: false }
 }
@@ -84,7 +84,7 @@ fn put(bytes: usize) -> PutRequest {
     PutRequest { key: "k".into(), value: vec![b'v'; bytes].into(), ..Default::default() }
 }
 
-fn files(folder: &Folder) -> Vec<Bytes> {
+fn files(folder: &TempDir) -> Vec<Bytes> {
     let names = fs::read_dir(folder.path().join("recording")).unwrap();
     let mut paths: Vec<PathBuf> = names.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -93,7 +93,7 @@ fn files(folder: &Folder) -> Vec<Bytes> {
 
 #[test]
 fn a_recording_is_complete_after_its_end() {
-    let folder = Folder::new("complete");
+    let folder = TempDir::new("complete");
     let recorder = Recorder::start(settings(&folder, 1 << 30)).unwrap();
     let mut member = Alone::start(&recorder);
     for ticket in 0..100 {
@@ -117,7 +117,7 @@ fn a_recording_is_complete_after_its_end() {
 #[test]
 fn old_files_make_room_and_each_can_be_replayed_alone() {
     const BYTES_MAX: u64 = 4 << 20;
-    let folder = Folder::new("bounded");
+    let folder = TempDir::new("bounded");
     let recorder = Recorder::start(settings(&folder, BYTES_MAX)).unwrap();
     let mut member = Alone::start(&recorder);
     for ticket in 0..600 {
@@ -140,7 +140,7 @@ fn old_files_make_room_and_each_can_be_replayed_alone() {
 
 #[test]
 fn a_recording_without_room_ends_and_the_member_does_not() {
-    let folder = Folder::new("full");
+    let folder = TempDir::new("full");
     let recorder = Recorder::start(settings(&folder, 1000)).unwrap();
     let mut member = Alone::start(&recorder);
     let has_ended = (0..1000).any(|ticket| {
@@ -158,7 +158,7 @@ fn a_recording_without_room_ends_and_the_member_does_not() {
 #[test]
 fn a_server_is_recorded_with_every_restart() {
     const SECRET: &str = "a value that nobody else is to read, long enough to be found";
-    let folder = Folder::new("recorded-server");
+    let folder = TempDir::new("recorded-server");
     let mut member = alone(&folder);
     member.flag(&format!("--record={}", folder.path().join("recording").display()));
     member.flag("--record-hashed-values=true");
@@ -186,7 +186,7 @@ fn a_server_is_recorded_with_every_restart() {
 
 #[test]
 fn a_start_that_cannot_record_says_so() {
-    let folder = Folder::new("unrecordable");
+    let folder = TempDir::new("unrecordable");
     let mut member = alone(&folder);
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();

@@ -1,5 +1,5 @@
 //! Members and clusters that come back with the commands that logs and `etcdctl diagnose` name.
-use crate::support::{Folder, Member, etcdctl, etcdctl_command, retry, started_cluster};
+use crate::support::{Member, TempDir, etcdctl, etcdctl_command, retry, started_cluster};
 use std::{
     fs::File,
     path::Path,
@@ -7,7 +7,7 @@ use std::{
 };
 
 /// Runs a command of a message, which waits for the member that it replaces. Returns that member once it runs.
-fn joined_by(command: &str, folder: &Folder, old: &Member) -> Member {
+fn joined_by(command: &str, folder: &TempDir, old: &Member) -> Member {
     let output = folder.path().join("replace");
     let mut words = command.split(' ');
     assert_eq!(words.next(), Some("etcdctl"), "{command}");
@@ -47,7 +47,7 @@ fn part<'a>(text: &'a str, begin: &str, end: &str) -> &'a str {
 
 #[test]
 fn members_without_their_data_join_again() {
-    let folder = Folder::new("repairs");
+    let folder = TempDir::new("repairs");
     let mut members = started_cluster(&folder, 3, &[]);
     retry(&members[0], &["put", "k", "v"]);
 
@@ -79,7 +79,7 @@ fn members_without_their_data_join_again() {
 
 #[test]
 fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
-    let folder = Folder::new("forced");
+    let folder = TempDir::new("forced");
     let mut members = started_cluster(&folder, 3, &[]);
     retry(&members[0], &["put", "k", "v"]);
     members.iter_mut().for_each(Member::kill);

@@ -1,5 +1,5 @@
 //! `etcdutl salvage` on the WAL of a killed member: its report and its exit code.
-use crate::support::{Folder, etcdutl, started, stdout_of, texts};
+use crate::support::{TempDir, etcdutl, started, stdout_of, texts};
 use std::{fs, path::PathBuf};
 
 const BLOCK: usize = 4096;
@@ -7,7 +7,7 @@ const KEYS: usize = 60;
 const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
 /// The data directory of a member that took `keys` puts, and its WAL up to the end of the last block in use.
-fn killed(folder: &Folder, keys: usize) -> (PathBuf, Vec<u8>) {
+fn killed(folder: &TempDir, keys: usize) -> (PathBuf, Vec<u8>) {
     let mut member = started(folder, &[]);
     for key in 0..keys {
         let put = format!(r#"{{"key":"{key:04}","value":"{}"}}"#, "dnZ2".repeat(130));
@@ -23,7 +23,7 @@ fn killed(folder: &Folder, keys: usize) -> (PathBuf, Vec<u8>) {
 
 #[test]
 fn the_report_and_the_exit_code_tell_loss_from_no_loss() {
-    let (folder, other) = (Folder::new("salvage"), Folder::new("salvage-other"));
+    let (folder, other) = (TempDir::new("salvage"), TempDir::new("salvage-other"));
     let ((directory, wal), (_, foreign)) = (killed(&folder, KEYS), killed(&other, 2 * KEYS));
     let saved = folder.path().join("saved.db");
     let salvage = |wal: &[u8], flags: &[&str], code, lines: &[&str]| {

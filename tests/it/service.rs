@@ -1,5 +1,5 @@
 //! The process from start to end: messages to systemd, log lines, signals and exit codes. A datagram socket stands in for systemd.
-use crate::support::{Folder, Member, alone, cluster, started};
+use crate::support::{Member, Signal, TempDir, alone, cluster, started};
 use std::{
     os::{
         linux::net::SocketAddrExt as _,
@@ -35,7 +35,7 @@ fn lines(log: &str) -> Vec<serde_json::Value> {
 
 #[test]
 fn systemd_hears_of_the_start_a_reload_and_the_stop() {
-    let folder = Folder::new("notify");
+    let folder = TempDir::new("notify");
     let path = folder.path().join("notify.sock");
     let systemd = UnixDatagram::bind(&path).unwrap();
     let mut member = alone(&folder);
@@ -44,18 +44,18 @@ fn systemd_hears_of_the_start_a_reload_and_the_stop() {
     assert_eq!(wait_for(&systemd, "READY=1"), ["READY=1", "STATUS=Serving clients"]);
     assert!(member.etcdctl(&["put", "a", "1"]).status.success(), "a service that is ready serves");
 
-    member.signal("HUP");
+    member.signal(Signal::HUP).unwrap();
     let reloading = wait_for(&systemd, "RELOADING=1");
     assert!(reloading[1].strip_prefix("MONOTONIC_USEC=").unwrap().parse::<u64>().unwrap() > 0);
     wait_for(&systemd, "READY=1");
-    member.signal("TERM");
+    member.signal(Signal::TERM).unwrap();
     wait_for(&systemd, "STOPPING=1");
     assert_eq!(member.wait_ended().signal(), Some(15));
 }
 
 #[test]
 fn signs_of_life_go_to_an_abstract_socket() {
-    let folder = Folder::new("watchdog");
+    let folder = TempDir::new("watchdog");
     let name = format!("detcd-test-{}", std::process::id());
     let systemd = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     let mut member = alone(&folder);
@@ -68,7 +68,7 @@ fn signs_of_life_go_to_an_abstract_socket() {
 
 #[test]
 fn systemd_is_told_what_a_start_waits_for() {
-    let folder = Folder::new("phases");
+    let folder = TempDir::new("phases");
     let path = folder.path().join("notify.sock");
     let systemd = UnixDatagram::bind(&path).unwrap();
     let variables = [("NOTIFY_SOCKET", path.to_str().unwrap())];
@@ -82,7 +82,7 @@ fn systemd_is_told_what_a_start_waits_for() {
     let mut second = alone(&folder);
     second.start_with(&variables);
     wait_for(&systemd, "STATUS=Waiting for another process to release the data directory");
-    second.signal("TERM");
+    second.signal(Signal::TERM).unwrap();
     assert_eq!(second.wait_ended().signal(), Some(15));
     let log = second.log_text();
     assert!(
@@ -93,7 +93,7 @@ fn systemd_is_told_what_a_start_waits_for() {
 
 #[test]
 fn a_signal_ends_a_start_that_blocks() {
-    let folder = Folder::new("blocked");
+    let folder = TempDir::new("blocked");
     let pipe = folder.path().join("key.pem");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let mut member = alone(&folder);
@@ -106,13 +106,13 @@ fn a_signal_ends_a_start_that_blocks() {
         std::thread::sleep(Duration::from_millis(10));
     }
     std::thread::sleep(Duration::from_millis(100));
-    member.signal("INT");
+    member.signal(Signal::INT).unwrap();
     assert_eq!(member.wait_ended().signal(), Some(2));
 }
 
 #[test]
 fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
-    let folder = Folder::new("run");
+    let folder = TempDir::new("run");
     let mut members = cluster(&folder, 3);
     members.iter_mut().for_each(|member| member.flag("--log-level=debug"));
     for round in 0..2 {
@@ -154,7 +154,7 @@ fn a_normal_life_logs_etcds_lines_in_order_and_no_error() {
 
 #[test]
 fn a_start_that_fails_has_etcds_exit_code_and_a_last_line_with_the_cause() {
-    let folder = Folder::new("exit-codes");
+    let folder = TempDir::new("exit-codes");
     let running = started(&folder, &[]);
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();

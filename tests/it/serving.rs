@@ -1,6 +1,6 @@
 //! Members in this process, called over gRPC and HTTP/1. The other modules start real processes.
 
-use crate::support::{Folder, get, in_time, put};
+use crate::support::{TempDir, get, in_time, put};
 use detcd::{
     config::{FLAGS, Settings, Values},
     process::notify::Notifier,
@@ -115,7 +115,7 @@ async fn page_of(place: &BoundSocket, method: &str, path: &str) -> (String, Stri
 
 #[tokio::test]
 async fn a_member_serves_the_keyspace_and_keeps_it_over_a_restart() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let mut kv = site.kv();
@@ -170,7 +170,7 @@ async fn a_member_serves_the_keyspace_and_keeps_it_over_a_restart() {
 
 #[tokio::test]
 async fn watches_and_keep_alives_use_streams() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let (mut kv, mut leases) = (site.kv(), LeaseClient::new(site.channel()));
@@ -230,7 +230,7 @@ async fn watches_and_keep_alives_use_streams() {
 
 #[tokio::test]
 async fn every_watcher_of_a_stream_receives_an_event() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let site = &sites(1, folder.path())[0];
     let member = site.start().await;
 
@@ -256,7 +256,7 @@ async fn every_watcher_of_a_stream_receives_an_event() {
 
 #[tokio::test]
 async fn invalid_calls_have_etcds_errors() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     let mut kv = site.kv();
@@ -314,7 +314,7 @@ async fn invalid_calls_have_etcds_errors() {
 
 #[tokio::test]
 async fn the_client_port_serves_http_1_pages() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let site = &sites(1, folder.path())[0];
     let member = site.start().await;
     in_time(member.ready()).await;
@@ -368,7 +368,7 @@ async fn the_client_port_serves_http_1_pages() {
 
 #[tokio::test]
 async fn a_cluster_keeps_serving_while_members_restart() {
-    let folder = Folder::new("serving");
+    let folder = TempDir::new("serving");
     let sites = sites(3, folder.path());
     let mut members = Vec::new();
     for site in &sites {

@@ -1,5 +1,5 @@
 //! Startup settings, log lines that scripts wait for, and commands in pipelines.
-use crate::support::{Folder, alone, started};
+use crate::support::{TempDir, alone, started};
 use std::{
     io::{BufRead as _, BufReader},
     os::unix::process::ExitStatusExt as _,
@@ -10,7 +10,7 @@ use std::{
 /// With a file, flags and variables do not count.
 #[test]
 fn a_member_starts_from_a_configuration_file() {
-    let folder = Folder::new("config-file");
+    let folder = TempDir::new("config-file");
     let path = folder.path().join("etcd.conf.yml");
     let mut member = alone(&folder);
     let keys = ["data-dir", "listen-client-urls", "advertise-client-urls", "listen-peer-urls"];
@@ -30,7 +30,7 @@ fn a_member_starts_from_a_configuration_file() {
 
 #[test]
 fn check_config_prints_origins_and_starts_nothing() {
-    let folder = Folder::new("check-config");
+    let folder = TempDir::new("check-config");
     let path = folder.path().join("etcd.conf.yml");
     let run = |args: &[&str], variables: &[(&str, &str)]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcd"));
@@ -66,7 +66,7 @@ fn check_config_prints_origins_and_starts_nothing() {
 
 #[test]
 fn an_unreadable_configuration_file_ends_the_start() {
-    let folder = Folder::new("no-config-file");
+    let folder = TempDir::new("no-config-file");
     let ended = Command::new(env!("CARGO_BIN_EXE_etcd"))
         .current_dir(folder.path())
         .env_clear()
@@ -81,7 +81,7 @@ fn an_unreadable_configuration_file_ends_the_start() {
 
 #[test]
 fn a_second_process_waits_for_the_data_directory() {
-    let folder = Folder::new("hand-over");
+    let folder = TempDir::new("hand-over");
     // Three processes with the same name and data directory, on different ports.
     let (mut first, mut second, mut third) = (alone(&folder), alone(&folder), alone(&folder));
     first.start_healthy();
@@ -111,7 +111,7 @@ fn a_closed_pipe_ends_a_command_silently() {
 
 #[test]
 fn the_command_of_a_watch_does_not_read_standard_input() {
-    let folder = Folder::new("watch-input");
+    let folder = TempDir::new("watch-input");
     let member = started(&folder, &[]);
     assert!(member.etcdctl(&["put", "a", "1"]).status.success());
     let mut watch = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
@@ -134,7 +134,7 @@ fn the_command_of_a_watch_does_not_read_standard_input() {
 
 #[test]
 fn the_log_has_the_lines_that_scripts_wait_for() {
-    let folder = Folder::new("lines");
+    let folder = TempDir::new("lines");
     let member = started(&folder, &[]);
     for value in ["1", "2"] {
         assert!(member.etcdctl(&["put", "a", value]).status.success());

@@ -1,13 +1,13 @@
 //! One real member, used through etcdctl.
 
-use crate::support::{Folder, Member, etcdctl_command, started};
+use crate::support::{Member, TempDir, etcdctl_command, started};
 use std::{
     io::{BufRead, BufReader},
     process::{Command, Stdio},
 };
 
-fn one(name: &str) -> (Folder, Member) {
-    let folder = Folder::new(name);
+fn one(name: &str) -> (TempDir, Member) {
+    let folder = TempDir::new(name);
     let member = started(&folder, &[]);
     (folder, member)
 }

@@ -1,6 +1,6 @@
 //! Snapshots: saved, inspected and restored into new clusters; and `etcdutl import`.
 use crate::support::{
-    Folder, Member, alone, error_of, etcdutl, free_port, hash_kv, json, retry, started, stdout_of,
+    Member, TempDir, alone, error_of, etcdutl, free_port, hash_kv, json, retry, started, stdout_of,
 };
 use std::{fs, path::Path};
 
@@ -24,7 +24,7 @@ fn restore<'a>(file: &'a str, member: &'a Member, cluster: &'a str) -> Vec<&'a s
 
 #[test]
 fn a_snapshot_is_saved_inspected_and_restored() {
-    let folder = Folder::new("snapshots");
+    let folder = TempDir::new("snapshots");
     let file = folder.path().join("saved.db");
     let file = file.to_str().unwrap();
     let mut member = started(&folder, &[]);
@@ -67,7 +67,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
 
     // One new cluster keeps the revisions, one skips ahead.
     for keeps in [true, false] {
-        let folder = Folder::new(if keeps { "restored-same" } else { "restored-new" });
+        let folder = TempDir::new(if keeps { "restored-same" } else { "restored-new" });
         let mut member = alone(&folder);
         let initial = format!("m0={}", member.setting("initial-advertise-peer-urls"));
         let mut words = restore(file, &member, &initial);
@@ -105,7 +105,7 @@ fn a_snapshot_is_saved_inspected_and_restored() {
 
 #[test]
 fn damaged_snapshots_have_etcds_errors() {
-    let folder = Folder::new("damaged");
+    let folder = TempDir::new("damaged");
     let at = |name: &str| folder.path().join(name).to_str().unwrap().to_string();
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/tests/data/bolt");
     let whole = fs::read(fixture.join("3.7.1.snapshot")).unwrap();
@@ -168,7 +168,7 @@ fn the_directory_of_an_etcd_member_is_imported() {
         else {
             panic!("{line}")
         };
-        let folder = Folder::new(&format!("import-{version}"));
+        let folder = TempDir::new(&format!("import-{version}"));
         let from = folder.path().join("real.etcd");
         let (snaps, wals) = (from.join("member/snap"), from.join("member/wal"));
         fs::create_dir_all(&snaps).unwrap();
@@ -204,7 +204,7 @@ fn the_directory_of_an_etcd_member_is_imported() {
 }
 
 /// Adds and starts a member, as a promoted learner if `is_learner`.
-fn grow(folder: &Folder, by: &Member, name: &str, is_learner: bool) -> Member {
+fn grow(folder: &TempDir, by: &Member, name: &str, is_learner: bool) -> Member {
     let peer = free_port();
     let url = format!("--peer-urls=http://127.0.0.1:{peer}");
     let mut words = vec!["member", "add", name, &url];
@@ -224,7 +224,7 @@ fn grow(folder: &Folder, by: &Member, name: &str, is_learner: bool) -> Member {
 /// was restored by the first version that could.
 #[test]
 fn members_that_join_a_restored_cluster_get_its_state() {
-    let folder = Folder::new("restored-grows");
+    let folder = TempDir::new("restored-grows");
     let mut old = started(&folder, &[]);
     for key in 1..=3 {
         stdout_of(old.etcdctl(&["put", &format!("key{key}"), &format!("value{key}")]));
@@ -234,7 +234,7 @@ fn members_that_join_a_restored_cluster_get_its_state() {
     old.terminate();
     let keys = "key1\nvalue1\nkey2\nvalue2\nkey3\nvalue3\n";
     for from in ["fixture", "restore", "keep"] {
-        let folder = Folder::new(&format!("restored-grows-{from}"));
+        let folder = TempDir::new(&format!("restored-grows-{from}"));
         let mut first = alone(&folder);
         let peer_url = first.setting("initial-advertise-peer-urls").to_string();
         if from == "fixture" {

@@ -1,5 +1,5 @@
 //! Members with Unix sockets.
-use crate::support::{self, Folder, alone, cluster, stdout_of};
+use crate::support::{self, TempDir, alone, cluster, stdout_of};
 use std::{
     io::{Read as _, Write as _},
     os::unix::net::UnixStream,
@@ -20,7 +20,7 @@ fn etcdctl(socket: &Path, args: &[&str]) -> String {
 
 #[test]
 fn the_client_socket_exists_while_the_member_runs() {
-    let folder = Folder::new("client-socket");
+    let folder = TempDir::new("client-socket");
     let (clients, metrics) = (folder.path().join("etcd.sock"), folder.path().join("metrics.sock"));
     let mut member = alone(&folder);
     let client = member.client.clone();
@@ -52,7 +52,7 @@ fn the_client_socket_exists_while_the_member_runs() {
 
 #[test]
 fn members_connect_through_unix_sockets() {
-    let folder = Folder::new("peer-sockets");
+    let folder = TempDir::new("peer-sockets");
     let mut members = cluster(&folder, 3);
     let url = |number: usize| format!("unix://{}", folder.path().join(format!("p{number}")).display());
     let initial: Vec<String> = (0..3).map(|number| format!("m{number}={}", url(number))).collect();

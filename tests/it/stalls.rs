@@ -1,5 +1,5 @@
 //! Legal clients keep their connection, and a reader that stops holds up nothing.
-use crate::support::{Folder, Member, TIMEOUT, alone, proxy, started};
+use crate::support::{Member, Signal, TIMEOUT, TempDir, alone, proxy, started};
 use std::{
     fs::File,
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -100,7 +100,7 @@ impl Client {
 
 /// Runs a test against a member, and against a gRPC proxy in front of it.
 fn at_member_and_proxy(name: &str, test: fn(&Member)) {
-    let folder = Folder::new(name);
+    let folder = TempDir::new(name);
     let members = [started(&folder, &[])];
     let mut proxy = proxy(&folder, "grpc-proxy", &members, &[]);
     proxy.start_healthy();
@@ -130,9 +130,9 @@ fn calls_that_time_out_during_a_pause_do_not_cost_the_connection() {
             let headers = frame(HEADERS, END_HEADERS, stream, &[0x83, 0x86, 0x84]);
             [headers, frame(RST_STREAM, 0, stream, &[0, 0, 0, 8])].concat()
         };
-        server.signal("STOP");
+        server.signal(Signal::STOP).unwrap();
         client.send(&(1..4000).step_by(2).flat_map(cancelled).collect::<Vec<u8>>());
-        server.signal("CONT");
+        server.signal(Signal::CONT).unwrap();
         client.renew_once(4001);
     });
 }
@@ -157,7 +157,7 @@ fn a_connection_that_is_closed_for_a_limit_is_logged() {
         [frame(HEADERS, 0, 1, &[0x83]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat();
     let pings = frame(PING, 0, 0, &[0; 8]).repeat(5);
     for (frames, limit) in [(endless_headers, "too_many_continuations"), (pings, "too_many_pings")] {
-        let folder = Folder::new(limit);
+        let folder = TempDir::new(limit);
         let member = started(&folder, &[]);
         let mut client = Client::connect(&member);
         client.send(&frames);
@@ -196,7 +196,7 @@ fn flood_log(member: &Member, lines: usize) {
 #[test]
 fn a_blocked_log_output_costs_its_own_lines_and_nothing_else() {
     const LINES: usize = 600;
-    let folder = Folder::new("blocked-log");
+    let folder = TempDir::new("blocked-log");
     let path = folder.path().join("pipe");
     assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
     // Opening for both directions does not wait for the member.

@@ -1,14 +1,14 @@
 //! Data directories that are inaccessible, new, incomplete or gone.
 use crate::{
     directories::lay_out,
-    support::{Folder, alone, error_of, etcdutl, hash_kv, started, stdout_of},
+    support::{TempDir, alone, error_of, etcdutl, hash_kv, started, stdout_of},
 };
 use std::{fs, path::PathBuf};
 
 #[test]
 fn a_member_whose_directory_is_gone_acknowledges_no_write() {
     for (flags, is_moved) in [(&[][..], false), (&["--unsafe-no-fsync"], true)] {
-        let folder = Folder::new("gone");
+        let folder = TempDir::new("gone");
         let mut member = started(&folder, flags);
         stdout_of(member.etcdctl(&["put", "k", "1"]));
         let (dir, away) = (PathBuf::from(member.setting("data-dir")), folder.path().join("away"));
@@ -21,7 +21,7 @@ fn a_member_whose_directory_is_gone_acknowledges_no_write() {
 
 #[test]
 fn an_inaccessible_directory_is_reported_once() {
-    let folder = Folder::new("inaccessible");
+    let folder = TempDir::new("inaccessible");
     let mut member = alone(&folder);
     // The check of access cannot create its file, even for root.
     fs::create_dir_all(PathBuf::from(member.setting("data-dir")).join(".touch")).unwrap();
@@ -32,7 +32,7 @@ fn an_inaccessible_directory_is_reported_once() {
 
 #[test]
 fn a_snapshot_is_restored_to_new_volumes() {
-    let folder = Folder::new("volumes");
+    let folder = TempDir::new("volumes");
     let mut member = started(&folder, &[]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     stdout_of(member.etcdctl(&["put", "k", "v"]));
@@ -63,7 +63,7 @@ fn a_snapshot_is_restored_to_new_volumes() {
 #[test]
 fn a_directory_without_snap_files_is_imported() {
     let hashes = [false, true].map(|is_removed| {
-        let folder = Folder::new("no-snap-files");
+        let folder = TempDir::new("no-snap-files");
         let mut member = alone(&folder);
         let dir = PathBuf::from(member.setting("data-dir"));
         lay_out("3.7.1-snapcount20", &dir);
@@ -78,7 +78,7 @@ fn a_directory_without_snap_files_is_imported() {
 
 #[test]
 fn the_backend_file_of_a_running_member_is_refused_with_the_commands_that_work() {
-    let folder = Folder::new("empty-backend");
+    let folder = TempDir::new("empty-backend");
     let member = started(&folder, &[]);
     let (db, new) = (format!("{}/member/snap/db", member.setting("data-dir")), folder.path().join("new"));
     let restore = ["snapshot", "restore", &db, "--skip-hash-check", "--data-dir", new.to_str().unwrap()];
@@ -96,7 +96,7 @@ fn the_backend_file_of_a_running_member_is_refused_with_the_commands_that_work()
 
 #[test]
 fn the_tools_keep_the_backend_file_of_a_clean_stop_detcds() {
-    let folder = Folder::new("stop-copy");
+    let folder = TempDir::new("stop-copy");
     let mut member = started(&folder, &[]);
     stdout_of(member.etcdctl(&["put", "k", "v"]));
     let hash = hash_kv(&member).0;

@@ -1,6 +1,6 @@
 //! Callers without a login: the largest inputs that each listener takes, slightly larger ones, and texts that end up in the
 //! logs.
-use crate::support::{Folder, Member, alone, free_port, proxy, started};
+use crate::support::{Member, TempDir, alone, free_port, proxy, started};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::api::grpc::clients::AuthClient;
 use serde_json::Value;
@@ -127,7 +127,7 @@ fn outcome(address: &str, bytes: &[u8]) -> String {
 }
 
 /// A file whose writers wait for a reader that never reads.
-fn stalled(folder: &Folder) -> (String, File) {
+fn stalled(folder: &TempDir) -> (String, File) {
     let path = folder.path().join("stalled");
     assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
     let reader = OpenOptions::new().read(true).write(true).open(&path).unwrap();
@@ -136,7 +136,7 @@ fn stalled(folder: &Folder) -> (String, File) {
 
 #[test]
 fn large_inputs_leave_every_listener_small() {
-    let folder = Folder::new("strangers");
+    let folder = TempDir::new("strangers");
     let mut member = alone(&folder);
     let (metrics, (audit, _reader)) = (format!("127.0.0.1:{}", free_port()), stalled(&folder));
     for flag in [
@@ -196,7 +196,7 @@ fn large_inputs_leave_every_listener_small() {
 
 #[tokio::test]
 async fn a_log_line_says_what_the_member_says() {
-    let folder = Folder::new("quoted");
+    let folder = TempDir::new("quoted");
     let mut member = started(&folder, &["--host-whitelist=127.0.0.1"]);
     let root = |args: &[&str]| assert!(member.etcdctl(args).status.success(), "{args:?}");
     root(&["user", "add", "root:r"]);
@@ -225,7 +225,7 @@ async fn a_log_line_says_what_the_member_says() {
 
 #[test]
 fn a_caller_through_a_socket_has_no_address() {
-    let folder = Folder::new("addressless");
+    let folder = TempDir::new("addressless");
     let mut member = alone(&folder);
     let (socket, audit) = (folder.path().join("etcd.sock"), folder.path().join("audit.log"));
     let client = member.client.clone();

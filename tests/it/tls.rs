@@ -1,5 +1,5 @@
 //! A member that requires client certificates.
-use crate::support::{Folder, Member, alone, etcdctl_command};
+use crate::support::{Member, TempDir, alone, etcdctl_command};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
@@ -31,7 +31,7 @@ pub fn issue(folder: &Path, users: &[&str]) {
 }
 
 /// A running member of one with mutual TLS, and a plain metrics port.
-fn secured(folder: &Folder, users: &[&str]) -> Member {
+fn secured(folder: &TempDir, users: &[&str]) -> Member {
     issue(folder.path(), users);
     let file = |name: &str| folder.path().join(name).display().to_string();
     let mut member = alone(folder);
@@ -50,7 +50,7 @@ fn secured(folder: &Folder, users: &[&str]) -> Member {
     member
 }
 
-fn etcdctl(folder: &Folder, member: &Member, user: &str, args: &[&str]) -> Output {
+fn etcdctl(folder: &TempDir, member: &Member, user: &str, args: &[&str]) -> Output {
     let file = |name: &str| folder.path().join(name).display().to_string();
     etcdctl_command()
         .arg(format!("--endpoints=https://{}", member.client))
@@ -65,7 +65,7 @@ fn etcdctl(folder: &Folder, member: &Member, user: &str, args: &[&str]) -> Outpu
 
 #[test]
 fn a_certificate_names_its_user() {
-    let folder = Folder::new("tls-users");
+    let folder = TempDir::new("tls-users");
     let member = secured(&folder, &["root", "ann"]);
     let run = |user: &str, args: &str| {
         let output = etcdctl(&folder, &member, user, &args.split(' ').collect::<Vec<_>>());
@@ -95,7 +95,7 @@ const UNFINISHED: [u8; 6] = [22, 3, 1, 1, 0, 1];
 
 #[test]
 fn idle_handshakes_do_not_delay_other_clients() {
-    let folder = Folder::new("tls-idle");
+    let folder = TempDir::new("tls-idle");
     let member = secured(&folder, &["ann"]);
     assert!(etcdctl(&folder, &member, "ann", &["put", "a", "1"]).status.success());
     let mut idle: Vec<TcpStream> = Vec::new();

@@ -1,7 +1,7 @@
 //! Commands of `etcdctl` and `etcdutl` that operators call by hand.
 use crate::{
     directories::lay_out,
-    support::{Folder, Member, error_of, etcdctl, etcdutl, json, started, stdout_of},
+    support::{Member, TempDir, error_of, etcdctl, etcdutl, json, started, stdout_of},
 };
 use std::{
     fs::File,
@@ -11,7 +11,7 @@ use std::{
 
 #[test]
 fn space_lists_the_largest_prefixes() {
-    let folder = Folder::new("space");
+    let folder = TempDir::new("space");
     let member = started(&folder, &[]);
     for number in 0..130 {
         stdout_of(member.etcdctl(&["put", &format!("/app/a/{number}"), "v"]));
@@ -32,7 +32,7 @@ fn space_lists_the_largest_prefixes() {
 
 #[test]
 fn a_check_spares_existing_keys_and_removes_its_own() {
-    let folder = Folder::new("check");
+    let folder = TempDir::new("check");
     let member = started(&folder, &[]);
     stdout_of(member.etcdctl(&["put", "/mine/1", "v"]));
     let (code, why) = error_of(member.etcdctl(&["check", "perf", "--prefix", "/mine/"]));
@@ -56,7 +56,7 @@ fn a_check_spares_existing_keys_and_removes_its_own() {
 #[test]
 fn completion_scripts_work_in_bash() {
     let complete = |program: &str, script: Vec<u8>, typed: &str| {
-        let folder = Folder::new("completion");
+        let folder = TempDir::new("completion");
         let path = folder.path().join("script");
         std::fs::write(&path, script).unwrap();
         let words = "read -ra COMP_WORDS <<<\"$2\"; COMP_CWORD=$((${#COMP_WORDS[@]} - 1))";
@@ -91,7 +91,7 @@ fn migrate(dir: &Path, version: &str) -> String {
 
 #[test]
 fn migrate_sets_the_storage_version_of_etcds_files() {
-    let folder = Folder::new("migrate");
+    let folder = TempDir::new("migrate");
     let dir = folder.path().join("real");
     lay_out("3.7.1", &dir);
     let db = dir.join("member/snap/db");
@@ -126,7 +126,7 @@ fn migrate_sets_the_storage_version_of_etcds_files() {
 
 #[test]
 fn migrate_works_before_the_first_checkpoint() {
-    let folder = Folder::new("migrate-early");
+    let folder = TempDir::new("migrate-early");
     let mut member = started(&folder, &[]);
     let dir = PathBuf::from(member.setting("data-dir"));
     let db = dir.join("member/snap/db");
@@ -148,7 +148,7 @@ fn migrate_works_before_the_first_checkpoint() {
 
 #[test]
 fn migrate_prepares_detcds_files_for_an_older_etcd() {
-    let folder = Folder::new("migrate-own");
+    let folder = TempDir::new("migrate-own");
     let mut member = started(&folder, &["--snapshot-count=20"]);
     let dir = PathBuf::from(member.setting("data-dir"));
     // The second begins after the first counts.

@@ -1,5 +1,5 @@
 //! `--enable-v2`: the sessions of etcd 2's tutorial, and what its recipes rely on.
-use crate::support::{Folder, Member, retry, started};
+use crate::support::{Member, TempDir, retry, started};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead as _, BufReader, Read as _},
@@ -7,8 +7,8 @@ use std::{
     thread,
 };
 
-fn one(name: &str) -> (Folder, Member) {
-    let folder = Folder::new(&format!("v2-{name}"));
+fn one(name: &str) -> (TempDir, Member) {
+    let folder = TempDir::new(&format!("v2-{name}"));
     let member = started(&folder, &["--enable-v2", "--bcrypt-cost=4"]);
     (folder, member)
 }

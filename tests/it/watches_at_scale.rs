@@ -1,6 +1,6 @@
 //! A revision that takes a watch hub several turns, and whose events are encoded on a worker thread.
 
-use crate::support::{Folder, Member, in_time, put, started};
+use crate::support::{Member, TempDir, in_time, put, started};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request as Op, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::{Streaming, codec::CompressionEncoding::Gzip, codegen::tokio_stream::iter};
@@ -39,7 +39,7 @@ async fn watch(
 
 #[tokio::test]
 async fn a_large_deletion_arrives_whole_and_before_later_events() {
-    let folder = Folder::new("watches-at-scale");
+    let folder = TempDir::new("watches-at-scale");
     // Fragments stay below this limit plus 512 KiB.
     let member = started(&folder, &["--max-request-bytes=65536"]);
     let (mut kv, value) = (member.kv(), "v".repeat(200));

@@ -27,13 +27,14 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 2' INT TERM
 
+# The launcher of crates/test-cluster.
+launcher=$(cd "$(dirname "$this")/../.." && cargo build --quiet --locked --package detcd-test-cluster &&
+  absolute "${CARGO_TARGET_DIR:-target}/debug/test-cluster")
+
 ports=()
 free_port() { # sets $port, each time to another port that is free on loopback
-  while :; do
-    port=$((20000 + RANDOM % 12000))
-    [[ " ${ports[*]-} " == *" $port "* ]] && continue
-    (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || { ports+=("$port"); return; }
-  done
+  port=$("$launcher" port)
+  if [[ " ${ports[*]-} " == *" $port "* ]]; then free_port; else ports+=("$port"); fi
 }
 
 start() { # name, program and its arguments; the output is appended to NAME.log
@@ -62,6 +63,5 @@ within() { # seconds, command: repeats the command until it succeeds
   done
 }
 member() { # name, program, client URL, peer URL, more flags: starts etcd with its data in the folder NAME
-  start "$1" "$2" --data-dir "$folder/$1" --listen-client-urls "$3" --advertise-client-urls "$3" --listen-peer-urls "$4" \
-    --initial-advertise-peer-urls "$4" --initial-cluster "default=$4" "${@:5}"
+  start "$1" "$launcher" member "$2" "$folder/$1" "${@:3}"
 }

@@ -30,10 +30,9 @@ version() { "$1" --version | sed -n 's/^etcd Version: \([0-9]*\.[0-9]*\)\..*/\1/
 declare -A client=() peer=() program=()
 run() { # member, program, initial cluster, state
   program[$1]=$2
-  start "$1" "$2" --name "$1" --data-dir "$1.etcd" --initial-cluster "$3" --initial-cluster-state "$4" \
-    --listen-client-urls "${client[$1]}" --advertise-client-urls "${client[$1]}" \
+  member "$1" "$2" "${client[$1]}" "${peer[$1]}" --name "$1" --data-dir "$1.etcd" \
+    --initial-cluster "$3" --initial-cluster-state "$4" \
     --cert-file "$1.crt" --key-file "$1.key" --client-cert-auth --trusted-ca-file ca.crt \
-    --listen-peer-urls "${peer[$1]}" --initial-advertise-peer-urls "${peer[$1]}" \
     --peer-cert-file "$1.crt" --peer-key-file "$1.key" --peer-client-cert-auth --peer-trusted-ca-file ca.crt \
     --snapshot-count 50 --snapshot-catchup-entries 10
 }

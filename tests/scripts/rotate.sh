@@ -73,11 +73,10 @@ for name in m1 m2 m3; do
   cluster+=,$name=${peer[$name]}
 done
 run() { # name of the member
-  start "$1" "$etcd" --name "$1" --data-dir "$1.etcd" --initial-cluster "${cluster#,}" \
-    --listen-client-urls "${client[$1]}" --advertise-client-urls "${client[$1]}" \
+  member "$1" "$etcd" "${client[$1]}" "${peer[$1]}" --name "$1" --data-dir "$1.etcd" \
+    --initial-cluster "${cluster#,}" \
     --cert-file "$1/tls.crt" --key-file "$1/tls.key" --client-cert-auth --trusted-ca-file "$1/ca.crt" \
     --client-crl-file "$1/revoked.crl" \
-    --listen-peer-urls "${peer[$1]}" --initial-advertise-peer-urls "${peer[$1]}" \
     --peer-cert-file "$1/tls.crt" --peer-key-file "$1/tls.key" --peer-client-cert-auth \
     --peer-trusted-ca-file "$1/ca.crt" --peer-crl-file "$1/revoked.crl"
 }

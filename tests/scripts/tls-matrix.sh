@@ -84,10 +84,8 @@ serve() { # name, name of the server certificate, other flags
     free_port; peer=${peer_scheme-http}://127.0.0.1:$port
     at[$name-peer-$number]=$port
     free_port; at[$name-$number]=$port
-    start "$name-$number" "$program" --data-dir "$name-$number.etcd" --cert-file "$certificate.crt" \
-      --key-file "$certificate.key" --listen-client-urls "https://127.0.0.1:$port" \
-      --advertise-client-urls "https://127.0.0.1:$port" --listen-peer-urls "$peer" \
-      --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer" "$@"
+    member "$name-$number" "$program" "https://127.0.0.1:$port" "$peer" --data-dir "$name-$number.etcd" \
+      --cert-file "$certificate.crt" --key-file "$certificate.key" "$@"
     number=$((number + 1))
   done
 }

@@ -153,12 +153,9 @@ where
 
 /// The list of threads, in place of Go's goroutines.
 fn threads() -> Answer {
-    let tasks = procfs::process::Process::myself().and_then(|process| process.tasks());
-    let tasks = tasks.into_iter().flatten().filter_map(|task| task.ok()?.stat().ok());
     let mut lines = String::new();
-    for stat in tasks {
-        let millis = (stat.utime + stat.stime) * 1000 / procfs::ticks_per_second();
-        writeln!(lines, "{} {} {} {millis}ms", stat.pid, stat.state, stat.comm)
+    for thread in detcd_platform::thread_stats() {
+        writeln!(lines, "{} {} {} {}ms", thread.id, thread.state, thread.name, thread.cpu_ms)
             .expect("a growing text has room");
     }
     plain(StatusCode::OK, format!("Threads: ID, state, name, CPU time\n{lines}"))

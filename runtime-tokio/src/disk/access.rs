@@ -62,7 +62,7 @@ fn shown(mode: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
+    use detcd_test_cluster::TempDir;
 
     #[test]
     fn modes_are_shown_as_go_shows_them() {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_check_keeps_the_mode_and_leaves_no_file() {
-        let folder = Folder::new("access");
+        let folder = TempDir::new("access");
         for mode in [0o755, 0o2775, 0o700] {
             fs::set_permissions(folder.path(), fs::Permissions::from_mode(mode)).unwrap();
             check(folder.path()).unwrap();

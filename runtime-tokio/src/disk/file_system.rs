@@ -2,7 +2,7 @@
 use super::{access::PRIVATE, lock, map};
 use bytes::Bytes;
 use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
-use rustix::fs::{CWD, RenameFlags, renameat_with, statvfs};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Write as _},
@@ -74,8 +74,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        let facts = statvfs(directory)?;
-        Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
+        super::usage::total_and_free_bytes(directory).map(|(_, free)| free)
     }
 
     fn scratch(
@@ -156,11 +155,11 @@ fn metadata(facts: fs::Metadata) -> Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
+    use detcd_test_cluster::TempDir;
 
     #[test]
     fn a_lock_ends_with_its_file_although_a_forked_child_has_the_descriptor() {
-        let folder = Folder::new("unlock");
+        let folder = TempDir::new("unlock");
         let path = folder.path().join("db");
         let locked = OsFile { file: File::create(&path).unwrap(), path: path.clone() };
         locked.try_lock().unwrap();

@@ -6,7 +6,6 @@ use super::with_path;
 use std::{
     fs::{File, OpenOptions, TryLockError},
     io,
-    os::fd::AsRawFd as _,
     path::Path,
 };
 
@@ -51,10 +50,10 @@ pub fn release(file: &File) {
 /// Errors: `WouldBlock` if another process holds the lock.
 pub fn segment(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(path).map_err(with_path(path))?;
-    match lock_description(&file) {
+    match detcd_platform::try_ofd_lock(&file) {
         Ok(()) => Ok(file),
         // etcd falls back to `flock` as well where the system lacks these locks.
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             let again = file.try_clone().map_err(with_path(path))?;
             flock(again, path)?;
             Ok(file)
@@ -64,21 +63,6 @@ pub fn segment(path: &Path) -> io::Result<File> {
         }
         Err(error) => Err(with_path(path)(error)),
     }
-}
-
-/// Locks the whole file for writing, for as long as its open file description lives.
-fn lock_description(file: &File) -> io::Result<()> {
-    let whole = libc::flock {
-        l_type: libc::F_WRLCK as libc::c_short,
-        l_whence: libc::SEEK_SET as libc::c_short,
-        l_start: 0,
-        l_len: 0,
-        l_pid: 0,
-    };
-    #[expect(unsafe_code, reason = "no safe wrapper of this lock is among the dependencies")]
-    // SAFETY: the descriptor is open as long as `file` is borrowed, and the call only reads `whole`, which outlives it.
-    let answer = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const whole) };
-    if answer == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Returns `None` if the file system does not support `flock`.

@@ -28,19 +28,6 @@ use std::{
 const FILES_MAX: usize = 1024;
 /// Time for logging a fault, in seconds. The stopped thread may hold a lock that logging needs.
 const LOG_TIMEOUT: u32 = 10;
-/// Network file systems, by the numbers of `statfs(2)`: AFS, Ceph, CIFS, Coda, FUSE, NFS, SMB, SMB 2, 9P. Their files can
-/// become unreadable while the machine is healthy.
-const REMOTE: [u32; 9] = [
-    0x5346_414f,
-    0x00c3_6400,
-    0xff53_4d42,
-    0x7375_7245,
-    0x6573_5546,
-    0x6969,
-    0x517b,
-    0xfe53_4d42,
-    0x0102_1997,
-];
 
 /// The addresses of a mapped file; `end` is 0 for none. The signal handler reads them without a lock, so
 /// `start` is stored before `end`, and read after it.
@@ -123,7 +110,7 @@ pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
 /// Like [`map`], with this advice on the order of reads.
 pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported)?;
-    if is_remote(file)? {
+    if detcd_platform::is_on_network_file_system(file)? {
         return Err(io::ErrorKind::Unsupported.into());
     }
     if len == 0 {
@@ -164,19 +151,10 @@ pub fn is_resident(mapped: &[u8]) -> bool {
 
 /// Whether this thread has waited for the disk in a page fault since its previous call. Outside Linux, any thread counts.
 pub fn had_major_fault() -> bool {
-    #[cfg(target_os = "linux")]
-    const WHO: c_int = libc::RUSAGE_THREAD;
-    #[cfg(not(target_os = "linux"))]
-    const WHO: c_int = libc::RUSAGE_SELF;
     thread_local! {
-        static FAULTS: Cell<libc::c_long> = const { Cell::new(0) };
+        static FAULTS: Cell<u64> = const { Cell::new(0) };
     }
-    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the call only writes to `usage`, for which zeros are valid too.
-    let faults = unsafe {
-        libc::getrusage(WHO, usage.as_mut_ptr());
-        usage.assume_init().ru_majflt
-    };
+    let faults = detcd_platform::major_faults();
     FAULTS.replace(faults) != faults
 }
 
@@ -185,17 +163,6 @@ pub fn renamed(from: &Path, to: &Path) {
     for path in paths().iter_mut().flatten().filter(|path| *path == from) {
         *path = to.to_path_buf();
     }
-}
-
-fn is_remote(file: &File) -> io::Result<bool> {
-    let mut facts = MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: the descriptor is open, and the call only writes to `facts`.
-    if unsafe { libc::fstatfs(file.as_raw_fd(), facts.as_mut_ptr()) } == -1 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call has succeeded.
-    let kind = unsafe { facts.assume_init() }.f_type;
-    Ok(REMOTE.contains(&(kind as u32)))
 }
 
 /// Installs the signal handler and starts the thread that reports faults. Called with the lock of `PATHS`.

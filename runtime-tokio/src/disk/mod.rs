@@ -307,7 +307,7 @@ impl File for DataFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
+    use detcd_test_cluster::TempDir;
     use std::os::unix::fs::PermissionsExt as _;
 
     fn now<T>(future: impl Future<Output = T>) -> T {
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn appended_bytes_are_read_back_and_truncation_cuts_the_end() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let disk = DataDir::open(&folder.path().join("a/b")).unwrap();
         now(async {
             let mut file = disk.open("member/wal/0").await.unwrap();
@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn records_overwrite_the_zeros_behind_a_segment() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let disk = DataDir::open(folder.path()).unwrap();
         let path = folder.path().join("0.wal");
         now(async {
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_segment_that_has_left_its_path_cannot_be_synced() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let disk = DataDir::open(folder.path()).unwrap().without_sync();
         let (here, away) = (folder.path().join("wal"), folder.path().join("away"));
         now(async {
@@ -401,13 +401,13 @@ mod tests {
 
     #[test]
     fn the_file_system_keeps_its_contract() {
-        let folder = Folder::new("file-system");
+        let folder = TempDir::new("file-system");
         detcd_driver::conformance::file_system(&OsFileSystem, &folder.path().canonicalize().unwrap());
     }
 
     #[test]
     fn a_listing_is_sorted_and_follows_renames_and_removals() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let disk = DataDir::open(folder.path()).unwrap();
         now(async {
             assert!(disk.list("member/wal").await.unwrap().is_empty());
@@ -425,7 +425,7 @@ mod tests {
 
     #[test]
     fn a_second_owner_is_rejected_until_the_first_releases_the_lock() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let first = DataDir::open(folder.path()).unwrap();
         let refused = DataDir::open(folder.path()).err().unwrap();
         assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
@@ -436,7 +436,7 @@ mod tests {
 
     #[test]
     fn a_second_owner_waits_for_the_first() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let first = DataDir::open(folder.path()).unwrap();
         tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
             let root = folder.path().to_path_buf();
@@ -451,7 +451,7 @@ mod tests {
     /// etcd locks its backend file and the segments, not the directory.
     #[test]
     fn files_locked_by_a_real_etcd_are_not_opened() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let snaps = folder.path().join("member/snap");
         fs::create_dir_all(&snaps).unwrap();
         let backend = fs::File::create(snaps.join("db")).unwrap();
@@ -473,7 +473,7 @@ mod tests {
 
     #[test]
     fn without_sync_no_call_waits_for_the_disk() {
-        let folder = Folder::new("disk");
+        let folder = TempDir::new("disk");
         let disk = DataDir::open(folder.path()).unwrap().without_sync();
         now(async {
             let mut file = disk.open("a").await.unwrap();

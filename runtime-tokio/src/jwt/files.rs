@@ -78,12 +78,12 @@ impl CurrentKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
     use aws_lc_rs::{
         encoding::AsDer as _,
         signature::{Ed25519KeyPair, KeyPair as _},
     };
     use base64::{Engine as _, engine::general_purpose::STANDARD};
+    use detcd_test_cluster::TempDir;
     use std::path::Path;
 
     /// A private key and its public key, in PEM.
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn tokens_of_the_previous_key_stay_valid_while_its_public_key_is_listed() {
-        let folder = Folder::new("jwt");
+        let folder = TempDir::new("jwt");
         let (public, private) = (folder.path().join("public.pem"), folder.path().join("private.pem"));
         let ((old_private, old_public), (new_private, new_public)) = (pair(), pair());
         fs::write(&public, &old_public).unwrap();

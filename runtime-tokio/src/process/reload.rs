@@ -192,7 +192,7 @@ fn warn_of_expiry(items: &[Arc<dyn Reload>], warned: &mut BTreeMap<(String, u64)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
+    use detcd_test_cluster::TempDir;
     use std::{os::unix::fs::symlink, path::Path};
 
     struct Expiring(u64);
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn changed_files_are_read_again_and_unusable_ones_keep_the_old_content() {
-        let folder = Folder::new("reload");
+        let folder = TempDir::new("reload");
         let path = |name: &str| folder.path().join(name);
         for version in ["1", "2"] {
             fs::create_dir(path(version)).unwrap();

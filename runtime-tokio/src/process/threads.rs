@@ -116,17 +116,6 @@ pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'stati
     Ok(())
 }
 
-/// Lets the other threads go before this one. It still gets a tenth of a busy core, so its work ends.
-pub fn lower_priority() {
-    // A unit with `SystemCallFilter=~@resources` ends a process for this call. Outside Linux it would lower all threads.
-    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return };
-    let is_filtered = status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]));
-    if !(is_filtered && std::env::var_os("INVOCATION_ID").is_some()) {
-        // If it fails, requests are only a little slower.
-        rustix::process::nice(10).ok();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

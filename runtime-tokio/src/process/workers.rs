@@ -63,7 +63,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 async fn work() {
-    threads::lower_priority();
+    detcd_platform::lower_thread_priority();
     loop {
         RUNNABLE.acquire().await.expect("nothing closes it").forget();
         let job = lock(&RUN_QUEUE).pop_front().expect("a permit stands for a job");

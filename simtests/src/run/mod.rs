@@ -37,7 +37,6 @@ use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
     HAS_MADSIM, Keep, RecordedChoices, World, WorldHandle, choices, perform, perform_queued, perform_tasks,
 };
-use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
 
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
@@ -137,9 +136,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
 
 /// The CPU time of this thread, in nanoseconds.
 fn thread_cpu_ns() -> u64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    let (seconds, nanos) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
-    seconds.unwrap_or(0) * 1_000_000_000 + nanos.unwrap_or(0)
+    detcd_platform::thread_cpu_time().as_nanos() as u64
 }
 
 fn check_history(outcome: &mut Outcome, seen: RunHistory, trace: bool, skips_history: bool) {

@@ -1,13 +1,13 @@
 //! A violation that is reported on purpose fails the run, and the printed command reproduces it exactly.
 
-use crate::support::{Folder, etcdsim, text};
+use crate::support::{TempDir, etcdsim, text};
 use detcd_simtests::report::Failure;
 use std::fs;
 
 #[test]
 fn the_command_of_a_failure_reproduces_it() {
     for jobs in ["1", "2"] {
-        let folder = Folder::new(&format!("canary-{jobs}"));
+        let folder = TempDir::new(&format!("canary-{jobs}"));
         let out = folder.file("out");
         let run = ["run", "--seeds", "20..24", "--jobs", jobs, "--keep-going", "--progress", "none"];
         let output = etcdsim(&[&run[..], &["--canary", "100", "--out", &out]].concat());

@@ -1,6 +1,6 @@
 //! The command line: output, files and exit codes.
 
-use crate::support::{Folder, etcdsim, text};
+use crate::support::{TempDir, etcdsim, text};
 use detcd_simtests::report::{Failure, Summary};
 use std::{fs, process::Stdio};
 
@@ -93,7 +93,7 @@ fn timeless(mut summary: Summary) -> Summary {
 
 #[test]
 fn merged_shards_equal_one_run_of_all_seeds() {
-    let folder = Folder::new("shards");
+    let folder = TempDir::new("shards");
     let run = |name: &str, shard: &[&str]| {
         let out = folder.file(name);
         let mut args =
@@ -133,7 +133,7 @@ fn merged_shards_equal_one_run_of_all_seeds() {
 }
 
 /// Runs a seed that fails, and returns the file that is saved.
-fn saved_failure(folder: &Folder) -> fs::DirEntry {
+fn saved_failure(folder: &TempDir) -> fs::DirEntry {
     let out = folder.file("out");
     let args = ["run", "--seed", "9", "--canary", "1000", "--progress", "none", "--out", &out];
     assert_eq!(etcdsim(&args).status.code(), Some(1));
@@ -142,7 +142,7 @@ fn saved_failure(folder: &Folder) -> fs::DirEntry {
 
 #[test]
 fn saved_failures_are_replayed_and_compared() {
-    let folder = Folder::new("saved");
+    let folder = TempDir::new("saved");
     let file = saved_failure(&folder).path();
     let file = file.to_str().unwrap();
     assert_eq!(etcdsim(&["replay", file]).status.code(), Some(1), "it fails as it failed then");
@@ -168,7 +168,7 @@ fn saved_failures_are_replayed_and_compared() {
 
 #[test]
 fn coverage_counts_and_names_what_never_happened() {
-    let folder = Folder::new("coverage");
+    let folder = TempDir::new("coverage");
     let out = folder.file("out");
     assert_eq!(etcdsim(&["run", "--seeds", "3", "--progress", "none", "--out", &out]).status.code(), Some(0));
     let few = etcdsim(&["coverage", &out]);
@@ -204,7 +204,7 @@ fn coverage_counts_and_names_what_never_happened() {
 
 #[test]
 fn a_run_ends_by_time_by_failure_or_by_a_signal() {
-    let folder = Folder::new("ends");
+    let folder = TempDir::new("ends");
     let begun = std::time::Instant::now();
     let timed = etcdsim(&["run", "--time", "1s", "--jobs", "1", "--progress", "none", "--summary", "json"]);
     assert_eq!(timed.status.code(), Some(0), "{}", text(&timed.stderr));
@@ -234,7 +234,7 @@ fn a_run_ends_by_time_by_failure_or_by_a_signal() {
 
 #[test]
 fn a_corpus_can_be_extended_run_and_pruned() {
-    let folder = Folder::new("corpus");
+    let folder = TempDir::new("corpus");
     let dir = folder.file("corpus");
     let corpus = |args: &[&str]| etcdsim(&[&["corpus", "--dir", &dir], args].concat());
     assert_eq!(corpus(&["add", "7"]).status.code(), Some(2), "the description is missing");
@@ -291,7 +291,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
 
 #[test]
 fn a_replay_can_be_exported_and_compared() {
-    let folder = Folder::new("exports");
+    let folder = TempDir::new("exports");
     let path = |name: &str| folder.file(name);
     let (html, json, report) = (path("run.html"), path("run.json"), path("report"));
     let made = etcdsim(&["replay", "11", "--html", &html, "--export", "recording", "--out", &json]);

@@ -1,5 +1,5 @@
 //! `etcdsim run --explore`: the same options give the same runs, and each failure can be replayed.
-use crate::support::{Folder, etcdsim, text};
+use crate::support::{TempDir, etcdsim, text};
 use std::fs;
 
 const SEARCH: [&str; 9] =
@@ -16,7 +16,7 @@ fn exploring_is_deterministic() {
 
 #[test]
 fn each_failure_of_a_branch_can_be_replayed() {
-    let folder = Folder::new("explore");
+    let folder = TempDir::new("explore");
     let out = folder.file("found");
     let searched = etcdsim(&[&SEARCH[..], &["--seeds", "12", "--canary", "3000", "--out", &out]].concat());
     assert_eq!(searched.status.code(), Some(1), "{}", text(&searched.stderr));

@@ -1,5 +1,5 @@
 //! Members of simulated runs are recorded like real ones, and their recordings are replayed.
-use crate::support::{Folder, etcdsim, text};
+use crate::support::{TempDir, etcdsim, text};
 use bytes::Bytes;
 use detcd_driver::recorder::{Group, Replayer};
 use detcd_simtests::{
@@ -52,7 +52,7 @@ fn every_life_under_faults_is_replayed_with_equal_decisions() {
 
 #[test]
 fn a_member_of_a_run_is_replayed_from_its_directory() {
-    let folder = Folder::new("recordings");
+    let folder = TempDir::new("recordings");
     let (out, page) = (folder.file("members"), folder.file("page.html"));
     let run = etcdsim(&["replay", "3", "--profile", "quick", "--export", "members", "--out", &out]);
     assert!(run.status.success(), "{}", text(&run.stdout));
@@ -95,7 +95,7 @@ fn a_member_of_a_run_is_replayed_from_its_directory() {
 
 #[test]
 fn a_flipped_bit_is_named_and_never_clean() {
-    let folder = Folder::new("damaged-recordings");
+    let folder = TempDir::new("damaged-recordings");
     let options =
         Options { engine: Engine::Replica, profile: Profile::Quick, record: true, ..Options::default() };
     let lives = run::run(3, options).recording.expect("it was asked for").lives;
@@ -121,7 +121,7 @@ fn a_flipped_bit_is_named_and_never_clean() {
 
 #[test]
 fn other_directories_are_no_recordings() {
-    let folder = Folder::new("no-recordings");
+    let folder = TempDir::new("no-recordings");
     std::fs::write(folder.file("0000000000000001-00000000.recording"), "something else").unwrap();
     for path in [folder.file(""), folder.file("0000000000000001-00000000.recording")] {
         let output = etcdsim(&["replay", &path]);
@@ -141,7 +141,7 @@ fn a_seeded_bug_is_found_in_the_recording_of_a_member() {
         check::verdict::Verdict,
         recordings::{Events, Folder as Recorded, Incident, Stop},
     };
-    let folder = Folder::new("buggy-recordings");
+    let folder = TempDir::new("buggy-recordings");
     let bugs = SeededBugs::only(SeededBug::VoteNoSync);
     let found = (0..20).any(|seed| {
         let options = Options { engine: Engine::Replica, record: true, bugs, ..Options::default() };

@@ -1,6 +1,6 @@
 //! HTTP/1 on the client, metrics, peer and proxy ports.
 use super::{Port, Servers};
-use crate::support::{Folder, in_time, started};
+use crate::support::{TempDir, in_time, started};
 use detcd_runtime_tokio::transport::socket::Stream;
 use flate2::read::GzDecoder;
 use std::collections::BTreeMap;
@@ -202,7 +202,7 @@ async fn pipelined_requests_of_a_half_closed_client_get_responses() {
 
 #[tokio::test]
 async fn a_watch_ends_when_its_client_leaves() {
-    let folder = Folder::new("leaving-watcher");
+    let folder = TempDir::new("leaving-watcher");
     let member = started(&folder, &[]);
     let port = Port { name: "client", address: member.client.clone(), is_secure: false };
     let create = format!(r#"{{"create_request":{RANGE}}}"#);

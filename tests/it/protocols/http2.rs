@@ -1,6 +1,6 @@
 //! HTTP/2 and gRPC on the client and proxy ports, and as a client.
 use super::{Port, Servers};
-use crate::support::{Folder, alone, error_of, etcdctl, in_time, proxy};
+use crate::support::{Signal, TempDir, alone, error_of, etcdctl, in_time, proxy};
 use bytes::Bytes;
 use detcd_runtime_tokio::transport::socket::Stream;
 use http_body_util::Empty;
@@ -175,7 +175,7 @@ async fn pings_are_limited_unless_a_tls_port_serves_http_too() {
 
 #[tokio::test]
 async fn a_port_for_grpc_only_limits_pings_and_serves_no_http_1() {
-    let folder = Folder::new("grpc-only");
+    let folder = TempDir::new("grpc-only");
     let mut member = alone(&folder);
     let ports = [Port::free("gRPC", false), Port::free("gRPC with TLS", true)];
     member.set("listen-client-urls", &format!("{},{}", ports[0].url(), ports[1].url()));
@@ -201,7 +201,7 @@ async fn the_stream_limit_is_announced_and_a_stop_has_two_goaway_frames() {
     assert!(settings.payload.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0, 7]));
     connection.send(&call(1, &[])).await;
     assert_eq!(connection.outcome(1).await, "ok");
-    servers.member.signal("TERM");
+    servers.member.signal(Signal::TERM).unwrap();
     let mut goaways = Vec::new();
     while let Some(received) = connection.frame().await {
         match (received.kind, received.flags) {
@@ -216,7 +216,7 @@ async fn the_stream_limit_is_announced_and_a_stop_has_two_goaway_frames() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_error_message_reaches_etcdctl_also_through_a_proxy() {
     let message = "x".repeat(100_000);
-    let folder = Folder::new("long-error");
+    let folder = TempDir::new("long-error");
     let mock = alone(&folder);
     let listener = TcpListener::bind(&mock.client).await.unwrap();
     let response = Response::builder().header("content-type", "application/grpc").header("grpc-status", "3");

@@ -5,7 +5,7 @@ mod http2;
 mod tls;
 
 use crate::{
-    support::{Folder, Member, alone, free_port, proxy},
+    support::{Member, TempDir, alone, free_port, proxy},
     tls::issue,
 };
 use detcd_runtime_tokio::transport::{
@@ -52,12 +52,12 @@ struct Servers {
     secure: Port,
     metrics: Port,
     peer: Port,
-    _folder: Folder,
+    _folder: TempDir,
 }
 
 impl Servers {
     fn start(flags: &[&str]) -> Servers {
-        let folder = Folder::new("protocols");
+        let folder = TempDir::new("protocols");
         let mut member = alone(&folder);
         let client = Port { name: "client", address: member.client.clone(), is_secure: false };
         let peer = member.setting("listen-peer-urls").replace("http://", "");

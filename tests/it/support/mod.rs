@@ -2,11 +2,15 @@
 #![allow(dead_code, clippy::unwrap_used)]
 pub mod load;
 
+pub use detcd_test_cluster::{Signal, TempDir};
+
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::api::grpc::clients::{KvClient, MaintenanceClient};
+use detcd_test_cluster::Server;
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    ops::{Deref, DerefMut},
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
@@ -18,70 +22,32 @@ use tonic::transport::{Channel, Endpoint};
 /// The limit of each wait, long enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A temporary folder, kept if the test fails.
-pub struct Folder(PathBuf);
+pub fn free_port() -> u16 {
+    detcd_test_cluster::unused_port().unwrap()
+}
 
-impl Folder {
-    pub fn new(name: &str) -> Folder {
-        // The tests share a process ID.
-        static MADE: AtomicU32 = AtomicU32::new(0);
-        let number = MADE.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("detcd-{name}-{}-{number}", std::process::id()));
-        if path.exists() {
-            std::fs::remove_dir_all(&path).unwrap();
-        }
-        std::fs::create_dir_all(&path).unwrap();
-        Folder(path)
-    }
+/// A server of this build, with the calls that tests make to it. Failures panic.
+pub struct Member(Server);
 
-    pub fn path(&self) -> &Path {
+impl Deref for Member {
+    type Target = Server;
+
+    fn deref(&self) -> &Server {
         &self.0
     }
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // The logs explain the failure.
-        if !std::thread::panicking()
-            && let Err(error) = std::fs::remove_dir_all(&self.0)
-        {
-            eprintln!("{}: {error}", self.0.display());
-        }
+impl DerefMut for Member {
+    fn deref_mut(&mut self) -> &mut Server {
+        &mut self.0
     }
 }
 
-pub fn free_port() -> u16 {
-    detcd_loadgen::unused_port().unwrap()
-}
-
-/// One member: its arguments, and its process while it runs.
-pub struct Member {
-    args: Vec<String>,
-    log: PathBuf,
-    pub client: String,
-    child: Option<Child>,
-    /// The soft and the hard limit of file descriptors.
-    pub descriptors: Option<(u32, u32)>,
+fn etcd() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_etcd"))
 }
 
 impl Member {
-    /// Adds a flag.
-    pub fn flag(&mut self, flag: &str) {
-        self.args.push(flag.to_string());
-    }
-
-    /// Leaves the settings to the environment.
-    pub fn clear_flags(&mut self) {
-        self.args.clear();
-    }
-
-    /// Replaces the value of a flag.
-    pub fn set(&mut self, flag: &str, value: &str) {
-        let prefix = format!("--{flag}=");
-        let arg = self.args.iter_mut().find(|arg| arg.starts_with(&prefix)).unwrap();
-        *arg = prefix + value;
-    }
-
     pub fn start(&mut self) {
         self.start_with(&[]);
     }
@@ -94,54 +60,29 @@ impl Member {
 
     /// Starts it with environment variables.
     pub fn start_with(&mut self, variables: &[(&str, &str)]) {
-        assert!(self.child.is_none(), "already running");
-        let log = std::fs::File::options().create(true).append(true).open(&self.log).unwrap();
-        let child = limited(env!("CARGO_BIN_EXE_etcd"), self.descriptors)
-            .args(&self.args)
-            .env_clear()
-            .envs(variables.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.child = Some(child);
+        self.env = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        self.clears_env = true;
+        self.0.start().unwrap();
     }
 
-    /// SIGKILL.
-    pub fn kill(&mut self) {
-        let mut child = self.child.take().expect("running");
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
-
-    /// Sends a signal, such as `HUP`.
-    pub fn signal(&self, name: &str) {
-        let id = self.child.as_ref().expect("running").id().to_string();
-        assert!(Command::new("kill").args(["-s", name, &id]).status().unwrap().success());
-    }
-
-    /// SIGTERM.
+    /// Sends SIGTERM, and waits for the exit.
     pub fn terminate(&mut self) {
-        self.signal("TERM");
-        let mut child = self.child.take().expect("running");
-        let ended = child.wait().unwrap();
-        assert_eq!(ended.signal(), Some(15), "{ended}: {}", self.log_text());
+        self.signal(Signal::TERM).unwrap();
+        let status = self.wait_ended();
+        assert_eq!(status.signal(), Some(15), "{status}: {}", self.log_text());
     }
 
     /// The process ID.
     pub fn id(&self) -> u32 {
-        self.child.as_ref().expect("running").id()
+        self.pid().expect("running")
     }
 
     pub fn is_running(&self) -> bool {
-        self.child.is_some()
+        self.pid().is_some()
     }
 
     pub fn http_get(&self, path: &str) -> std::io::Result<(u16, String)> {
-        let mut reply = String::new();
-        self.http("GET", path, "")?.read_to_string(&mut reply)?;
-        Ok(code_and_body(&reply))
+        http_get(&self.client, path)
     }
 
     pub fn metric(&self, series: &str) -> String {
@@ -159,49 +100,26 @@ impl Member {
 
     /// Sends a request; the caller reads the response.
     pub fn http(&self, method: &str, path: &str, body: &str) -> std::io::Result<TcpStream> {
-        let mut stream = TcpStream::connect(&self.client)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        let (host, length) = (&self.client, body.len());
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
-        )?;
-        Ok(stream)
+        http(&self.client, method, path, body)
     }
 
     pub fn wait_healthy(&mut self) {
-        let begin = Instant::now();
-        loop {
-            if self.http_get("/health").is_ok_and(|(code, _)| code == 200) {
-                return;
-            }
-            let child = self.child.as_mut().expect("running");
-            if let Some(status) = child.try_wait().unwrap() {
-                panic!("the member ended ({status}); its log: {}", self.log_text());
-            }
-            assert!(begin.elapsed() < TIMEOUT, "not healthy; its log: {}", self.log_text());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        assert!(self.wait_outcome(), "the member has exited; its log: {}", self.log_text());
     }
 
-    /// Waits until the member is healthy, or has ended. Returns whether it serves.
+    /// Waits until the member is healthy or has exited. Returns whether it serves.
     pub fn wait_outcome(&mut self) -> bool {
-        let begin = Instant::now();
-        while !self.http_get("/health").is_ok_and(|(code, _)| code == 200) {
-            if self.child.as_mut().expect("running").try_wait().unwrap().is_some() {
-                self.child = None;
-                return false;
-            }
-            assert!(begin.elapsed() < TIMEOUT, "not healthy; its log: {}", self.log_text());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        true
+        let is_healthy =
+            |server: &Server| Ok(http_get(&server.client, "/health").is_ok_and(|(code, _)| code == 200));
+        let Err(error) = self.wait_ready(TIMEOUT, is_healthy) else { return true };
+        assert!(self.exit_status().is_some(), "{error}");
+        self.wait_ended();
+        false
     }
 
     /// The sorted file names in a folder of the data directory.
     pub fn files(&self, folder: &str) -> Vec<String> {
-        let data = self.args.iter().find_map(|arg| arg.strip_prefix("--data-dir=")).unwrap();
-        let entries = std::fs::read_dir(Path::new(data).join(folder)).unwrap();
+        let entries = std::fs::read_dir(self.data_dir().join(folder)).unwrap();
         let mut names: Vec<String> =
             entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
@@ -210,8 +128,7 @@ impl Member {
 
     /// Whether a thread that writes the log is runnable or waits for the disk.
     fn is_writing_log(&self) -> bool {
-        let tasks =
-            self.child.iter().flat_map(|child| std::fs::read_dir(format!("/proc/{}/task", child.id())));
+        let tasks = self.pid().into_iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")));
         let mut states =
             tasks.flatten().flatten().flat_map(|task| std::fs::read_to_string(task.path().join("stat")));
         states.any(|stat| stat.contains("(log-output) R") || stat.contains("(log-output) D"))
@@ -243,28 +160,16 @@ impl Member {
         Ok(reply.into_inner())
     }
 
-    pub fn setting(&self, flag: &str) -> &str {
-        let prefix = format!("--{flag}=");
-        self.args.iter().find_map(|arg| arg.strip_prefix(&prefix)).unwrap()
-    }
-
     pub fn etcdctl(&self, args: &[&str]) -> Output {
         etcdctl(&self.client, args)
     }
 }
 
-/// A command with a soft and a hard limit of file descriptors. The program replaces the shell, so it has the child's ID.
+/// A command with a soft and a hard limit of file descriptors.
 pub fn limited(program: &str, descriptors: Option<(u32, u32)>) -> Command {
-    let Some((soft, hard)) = descriptors else { return Command::new(program) };
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", &format!(r#"ulimit -Sn {soft} && ulimit -Hn {hard} && exec "$0" "$@""#), program]);
-    command
-}
-
-/// Reports that this machine cannot run a test or a part of it. The test harness does not capture this output.
-pub fn not_tested(why: &str) {
-    let line = format!("NOT TESTED: {}: {why}\n", std::thread::current().name().unwrap_or_default());
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
+    let mut server = Server::default();
+    (server.program, server.descriptors) = (program.into(), descriptors);
+    server.command()
 }
 
 /// etcdctl without environment and input.
@@ -279,12 +184,21 @@ pub fn etcdctl(endpoints: &str, args: &[&str]) -> Output {
     etcdctl_command().arg(format!("--endpoints={endpoints}")).args(args).output().unwrap()
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        if self.child.is_some() {
-            self.kill();
-        }
-    }
+fn http(host: &str, method: &str, path: &str, body: &str) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(host)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let length = body.len();
+    write!(
+        stream,
+        "{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+    )?;
+    Ok(stream)
+}
+
+fn http_get(host: &str, path: &str) -> std::io::Result<(u16, String)> {
+    let mut reply = String::new();
+    http(host, "GET", path, "")?.read_to_string(&mut reply)?;
+    Ok(code_and_body(&reply))
 }
 
 fn code_and_body(reply: &str) -> (u16, String) {
@@ -304,7 +218,7 @@ fn code_and_body(reply: &str) -> (u16, String) {
 
 impl Member {
     /// A member that joins an existing cluster, not started yet. `lines`: the output of `etcdctl member add`.
-    pub fn joining(folder: &Folder, name: &str, peer: u16, lines: &str) -> Member {
+    pub fn joining(folder: &TempDir, name: &str, peer: u16, lines: &str) -> Member {
         let client = format!("127.0.0.1:{}", free_port());
         let setting = |name: &str| {
             let line = lines.lines().find_map(|line| line.strip_prefix(&format!("ETCD_{name}=")));
@@ -312,23 +226,11 @@ impl Member {
         };
         let peer_url = format!("http://127.0.0.1:{peer}");
         assert_eq!(setting("INITIAL_ADVERTISE_PEER_URLS"), peer_url);
-        let flags = [
-            ("name", setting("NAME")),
-            ("data-dir", folder.path().join(format!("{name}.etcd")).to_str().unwrap().to_string()),
-            ("listen-client-urls", format!("http://{client}")),
-            ("advertise-client-urls", format!("http://{client}")),
-            ("listen-peer-urls", peer_url.clone()),
-            ("initial-advertise-peer-urls", peer_url),
-            ("initial-cluster", setting("INITIAL_CLUSTER")),
-            ("initial-cluster-state", setting("INITIAL_CLUSTER_STATE")),
-        ];
-        Member {
-            args: flags.iter().map(|(name, value)| format!("--{name}={value}")).collect(),
-            log: folder.path().join(format!("{name}.log")),
-            client,
-            child: None,
-            descriptors: None,
-        }
+        let mut server = Server::member(etcd(), folder.path(), name, &format!("http://{client}"), &peer_url);
+        server.set("name", &setting("NAME"));
+        server.set("initial-cluster", &setting("INITIAL_CLUSTER"));
+        server.set("initial-cluster-state", &setting("INITIAL_CLUSTER_STATE"));
+        Member(server)
     }
 
     /// Returns the first line of the log that contains `text`.
@@ -345,15 +247,7 @@ impl Member {
 
     /// Waits until the process exits.
     pub fn wait_ended(&mut self) -> std::process::ExitStatus {
-        let begin = Instant::now();
-        loop {
-            if let Some(status) = self.child.as_mut().expect("running").try_wait().unwrap() {
-                self.child = None;
-                return status;
-            }
-            assert!(begin.elapsed() < TIMEOUT, "it does not end; its log: {}", self.log_text());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        self.wait_exit(TIMEOUT).unwrap()
     }
 }
 
@@ -378,64 +272,32 @@ pub fn etcdutl(args: &[&str]) -> Output {
 }
 
 /// A proxy in front of members, not started yet. `kind`: `gateway` or `grpc-proxy`.
-pub fn proxy(folder: &Folder, kind: &str, members: &[Member], flags: &[&str]) -> Member {
-    let client = format!("127.0.0.1:{}", free_port());
+pub fn proxy(folder: &TempDir, kind: &str, members: &[Member], flags: &[&str]) -> Member {
     let endpoints: Vec<&str> = members.iter().map(|member| member.client.as_str()).collect();
-    let own = [format!("--listen-addr={client}"), format!("--endpoints={}", endpoints.join(","))];
-    // Flags can stand on both sides of the subcommand.
-    let rest = ["start"].into_iter().chain(flags.iter().copied()).map(str::to_string);
-    let log = folder.path().join(format!("{kind}-{client}.log"));
-    Member {
-        args: [kind.to_string()].into_iter().chain(own).chain(rest).collect(),
-        log,
-        client,
-        child: None,
-        descriptors: None,
-    }
+    let mut server = Server::proxy(etcd(), folder.path(), kind, &endpoints.join(",")).unwrap();
+    // Flags can stand on both sides of `start`.
+    server.args[1..].rotate_left(1);
+    flags.iter().for_each(|flag| server.flag(flag));
+    Member(server)
 }
 
 /// The members of a new cluster, not started yet.
-pub fn cluster(folder: &Folder, count: usize) -> Vec<Member> {
-    let ports = || Vec::from_iter((0..count).map(|_| free_port()));
-    let (clients, peers) = (ports(), ports());
-    let peer_url = |at: usize| format!("http://127.0.0.1:{}", peers[at]);
-    let initial: Vec<String> = (0..count).map(|at| format!("m{at}={}", peer_url(at))).collect();
-    let member = |at: usize| {
-        let client = format!("127.0.0.1:{}", clients[at]);
-        let data = folder.path().join(format!("m{at}.etcd"));
-        let flags = [
-            ("name", format!("m{at}")),
-            ("data-dir", data.to_str().unwrap().to_string()),
-            ("listen-client-urls", format!("http://{client}")),
-            ("advertise-client-urls", format!("http://{client}")),
-            ("listen-peer-urls", peer_url(at)),
-            ("initial-advertise-peer-urls", peer_url(at)),
-            ("initial-cluster", initial.join(",")),
-            ("initial-cluster-state", "new".to_string()),
-        ];
-        Member {
-            args: flags.iter().map(|(name, value)| format!("--{name}={value}")).collect(),
-            log: folder.path().join(format!("m{at}.log")),
-            client,
-            child: None,
-            descriptors: None,
-        }
-    };
-    (0..count).map(member).collect()
+pub fn cluster(folder: &TempDir, count: usize) -> Vec<Member> {
+    Server::cluster(etcd(), folder.path(), count).unwrap().into_iter().map(Member).collect()
 }
 
 /// The only member of a new cluster, not started yet.
-pub fn alone(folder: &Folder) -> Member {
+pub fn alone(folder: &TempDir) -> Member {
     cluster(folder, 1).remove(0)
 }
 
 /// The only member of a new cluster, started with additional flags and healthy.
-pub fn started(folder: &Folder, flags: &[&str]) -> Member {
+pub fn started(folder: &TempDir, flags: &[&str]) -> Member {
     started_cluster(folder, 1, flags).remove(0)
 }
 
 /// The members of a new cluster, started with additional flags and healthy.
-pub fn started_cluster(folder: &Folder, count: usize, flags: &[&str]) -> Vec<Member> {
+pub fn started_cluster(folder: &TempDir, count: usize, flags: &[&str]) -> Vec<Member> {
     let mut members = cluster(folder, count);
     for member in &mut members {
         flags.iter().for_each(|flag| member.flag(flag));

@@ -3,7 +3,7 @@ mod sequences;
 
 use crate::{
     directories::lay_out,
-    support::{Folder, alone},
+    support::{TempDir, alone},
 };
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ fn lays_out_as_0_1_0(data_dir: &Path) {
 /// The link in the draft leads to the original's draft, which the start of a copy must not remove.
 #[test]
 fn a_copy_of_an_interrupted_import_leaves_the_original_alone() {
-    let folder = Folder::new("copied-import");
+    let folder = TempDir::new("copied-import");
     let mut member = alone(&folder);
     let (original, copy) = (folder.path().join("original"), folder.path().join("copy"));
     lay_out("3.7.1", &original);
@@ -74,7 +74,7 @@ fn a_copy_of_an_interrupted_import_leaves_the_original_alone() {
 /// A member with a copied unit file would continue the log of the first.
 #[test]
 fn a_new_member_does_not_take_the_log_of_another() {
-    let folder = Folder::new("taken-log");
+    let folder = TempDir::new("taken-log");
     let mut members = [alone(&folder), alone(&folder)];
     let wals = folder.path().join("wals");
     for member in &mut members {

@@ -3,7 +3,7 @@
 //! Each of them serves exactly its own writes, or refuses to start with a command that helps and changes nothing.
 //! `WAL_DIR_SEED=n` runs one seed, `WAL_DIR_SEEDS=n` more than the usual few.
 use super::{lays_out_as_0_1_0, tree};
-use crate::support::{Folder, Member, alone, etcdutl, json, stdout_of};
+use crate::support::{Member, TempDir, alone, etcdutl, json, stdout_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
@@ -101,7 +101,7 @@ fn content(member: &Member) -> Content {
 }
 
 impl World {
-    fn new(folder: &Folder, seed: u64) -> World {
+    fn new(folder: &TempDir, seed: u64) -> World {
         let root = folder.path().join("dirs");
         fs::create_dir(&root).unwrap();
         let one = || {
@@ -371,7 +371,7 @@ fn each_directory_serves_its_own_writes_or_refuses() {
         None => 0..number("WAL_DIR_SEEDS").unwrap_or(SEEDS),
     };
     for seed in seeds {
-        let folder = Folder::new(&format!("wal-dir-{seed}"));
+        let folder = TempDir::new(&format!("wal-dir-{seed}"));
         let mut world = World::new(&folder, seed);
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             (0..STEPS).for_each(|_| world.step());

@@ -10,7 +10,6 @@
 mod client;
 mod http2;
 mod messages;
-mod ports;
 mod probe;
 mod requests;
 mod stalls;
@@ -23,7 +22,6 @@ use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 pub use messages::{BATCH_KEYS, RANGE_KEYS, Request};
-pub use ports::unused_port;
 pub use probe::Probed;
 pub use stalls::{Heavy, Stall};
 

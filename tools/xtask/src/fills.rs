@@ -182,7 +182,7 @@ fn fill(shape: Shape, etcd: &Path, cgroup: &Path, folder: &Path, stop: &Stop) ->
         limited.set(shape.memory_mib << 20)?;
         let name = limited.launcher.file_name().unwrap_or_default().display();
         script += &format!("*--name=m{member}*) exec \"${{0%/*}}/{name}\" \"$@\";;\n");
-        machines.push((Volume::mount(folder.join(format!("m{member}")), shape)?, limited));
+        machines.push((Volume::mount(folder.join(format!("m{member}.etcd")), shape)?, limited));
     }
     fs::write(&launcher, script + "esac\n")
         .and_then(|()| fs::set_permissions(&launcher, fs::Permissions::from_mode(0o700)))

@@ -3,17 +3,16 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use detcd_loadgen::unused_port;
+use detcd_test_cluster::unused_port;
 use serde_json::{Value, json};
 
 use crate::Failure;
 use crate::archive::random;
-use crate::bench::cluster::{http, last_line};
+use crate::bench::cluster::http;
 use crate::bench::{Folder, Stop};
 use crate::cargo::{release, target_dir};
 
@@ -84,52 +83,38 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 
 /// A single member. Dropping it kills it.
 struct Server<'a> {
-    child: Child,
-    address: String,
-    data: PathBuf,
+    member: detcd_test_cluster::Server,
     stop: &'a Stop,
 }
 
 impl<'a> Server<'a> {
     fn start(program: &Path, data: &Path, ports: [u16; 2], stop: &'a Stop) -> Result<Server<'a>, String> {
         let [client, peer] = ports.map(|port| format!("http://127.0.0.1:{port}"));
-        let log = data.with_extension("log");
-        let child = File::create(&log).and_then(|log| {
-            Command::new(program)
-                .arg("--data-dir")
-                .arg(data)
-                .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-                .arg(format!("--initial-cluster=default={peer}"))
-                .args(["--heartbeat-interval=10", "--election-timeout=100", "--snapshot-count=100"])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(log)
-                .spawn()
-        });
-        let child = child.map_err(|error| format!("{}: {error}", program.display()))?;
-        let mut server =
-            Server { child, address: format!("127.0.0.1:{}", ports[0]), data: data.to_owned(), stop };
-        let begun = Instant::now();
+        let mut member = detcd_test_cluster::Server::member(program, data, "default", &client, &peer);
+        member.set("data-dir", &data.to_string_lossy());
+        member.args.extend(
+            ["--heartbeat-interval=10", "--election-timeout=100", "--snapshot-count=100"].map(str::to_owned),
+        );
+        member.log = data.with_extension("log");
+        File::create(&member.log).map_err(|error| format!("{}: {error}", member.log.display()))?;
+        member.start()?;
         // A linearizable read waits until the whole log is applied.
-        while post(stop, &server.address, "kv/range", &json!({ "key": "AA==" })).is_err() {
-            if !matches!(server.child.try_wait(), Ok(None)) || begun.elapsed() > TIMEOUT {
-                return Err(format!("{} does not start: {}", program.display(), last_line(&log)));
-            }
-            stop.sleep(Duration::from_millis(10))?;
-        }
-        Ok(server)
+        member.wait_ready(TIMEOUT, |member| {
+            stop.check()?;
+            Ok(post(stop, &member.client, "kv/range", &json!({ "key": "AA==" })).is_ok())
+        })?;
+        Ok(Server { member, stop })
     }
 
     /// The revision and its HashKV.
     fn hash(&self) -> Result<(u64, u64), String> {
-        let response = post(self.stop, &self.address, "maintenance/hashkv", &json!({}))?;
+        let response = post(self.stop, &self.member.client, "maintenance/hashkv", &json!({}))?;
         revision(&response).zip(response["hash"].as_u64()).ok_or_else(|| format!("no hash in {response}"))
     }
 
     /// Returns the highest acknowledged revision.
     fn write_and_kill(mut self, in_large_write: bool) -> Result<u64, String> {
-        let (stop, address) = (self.stop, &self.address.clone());
+        let (stop, address) = (self.stop, &self.member.client.clone());
         let put = |bytes: u64| {
             // Hex digits are base64 too.
             let value = format!("{:016x}", random(u64::MAX)).repeat(bytes as usize / 12 + 1);
@@ -143,7 +128,7 @@ impl<'a> Server<'a> {
                 .ok()?,
             )
         };
-        let mut wal = Tail::open(&self.data).map_err(|error| format!("the WAL: {error}"))?;
+        let mut wal = Tail::open(self.member.data_dir()).map_err(|error| format!("the WAL: {error}"))?;
         wal.has_large_frame();
         thread::scope(|scope| {
             let small = || std::iter::from_fn(|| put(random(3000))).last();
@@ -156,17 +141,9 @@ impl<'a> Server<'a> {
                 }
                 clients.push(large);
             }
-            self.child.kill().map_err(|error| error.to_string())?;
+            self.member.kill();
             Ok(clients.into_iter().filter_map(|client| client.join().ok()?).max().unwrap_or(0))
         })
-    }
-}
-
-impl Drop for Server<'_> {
-    fn drop(&mut self) {
-        if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
-            eprintln!("the server (process {}) is still running: {error}", self.child.id());
-        }
     }
 }
 

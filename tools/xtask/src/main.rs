@@ -18,15 +18,20 @@ mod steps;
 mod tidy;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
+use std::{env, os::unix::process::CommandExt as _};
 
 use clap::{Parser, Subcommand};
+use detcd_test_cluster::REQUIRE_TOOLS;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Checks and generators of this project", version)]
 struct Args {
     #[command(subcommand)]
     task: Task,
+    /// Fail if a check or test cannot run on this machine, instead of reporting it as skipped
+    #[arg(long, global = true)]
+    require_tools: bool,
 }
 
 #[derive(Subcommand)]
@@ -44,11 +49,7 @@ enum Task {
     /// Run the checks of every push: verify, all tests, fixed and fresh simulator seeds, and a sample of the seeded bugs
     ///
     /// `.ci/run` calls this. It takes minutes; use `verify` and `cargo test -p CRATE` while working.
-    Ci {
-        /// Fail if a tool of the scripts step is not installed
-        #[arg(long)]
-        require_tools: bool,
-    },
+    Ci,
     /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh chains of certificates, all client
     /// programs, the archive, the interfaces of the public libraries, packages, and all scripts
     ///
@@ -62,11 +63,7 @@ enum Task {
     /// Prints one row per crate: `ok`, or FAIL with the forbidden dependency and a command that shows its path.
     Purity,
     /// Check shell scripts with shellcheck, and Python files with ruff and mypy
-    Scripts {
-        /// Fail if one of these tools is not installed
-        #[arg(long)]
-        require_tools: bool,
-    },
+    Scripts,
     /// Generate Rust from proto/proto/*.proto
     ///
     /// The messages go to proto/src/generated, and are committed. The settings are in tools/codegen/src/tables.rs.
@@ -117,16 +114,34 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Failure(message)
+    }
+}
+
+/// Reports a check that this machine cannot run. Fails under `--require-tools`.
+fn skip(reason: &str) -> Result<(), Failure> {
+    Ok(detcd_test_cluster::skip(reason)?)
+}
+
 fn main() -> ExitCode {
     let root = workspace_root();
-    let result = match Args::parse().task {
+    let args = Args::parse();
+    let result = match args.task {
+        // Restarts with the variable that tests read: setting it in a running process is unsafe.
+        _ if args.require_tools && env::var_os(REQUIRE_TOOLS).is_none() => env::current_exe()
+            .and_then(|this| {
+                Err(Command::new(this).args(env::args_os().skip(1)).env(REQUIRE_TOOLS, "1").exec())
+            })
+            .map_err(Failure::from),
         Task::Verify { tests } => steps::verify(&root, tests),
         Task::Fix => steps::fix(&root),
-        Task::Ci { require_tools } => steps::ci(&root, require_tools),
+        Task::Ci => steps::ci(&root),
         Task::Soak(options) => soak::run(&root, &options),
         Task::Tidy => tidy::run(&root),
         Task::Purity => purity::run(&root),
-        Task::Scripts { require_tools } => scripts::run(&root, require_tools),
+        Task::Scripts => scripts::run(&root),
         Task::Codegen { check } => steps::codegen(&root, check),
         Task::Clients(options) => clients::run(&root, &options),
         Task::Applications(options) => clients::applications::run(&root, &options),

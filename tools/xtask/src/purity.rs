@@ -123,6 +123,22 @@ const RULES: &[Rule] = &[
         never_in_tests: &[],
     },
     Rule {
+        package: "detcd-platform",
+        all_features: true,
+        may_declare: Some(&["libc", "procfs", "rustix"]),
+        never_declares: &[],
+        never: RUNTIMES,
+        never_in_tests: RUNTIMES,
+    },
+    Rule {
+        package: "detcd-test-cluster",
+        all_features: true,
+        may_declare: Some(&["detcd-platform", "rustix"]),
+        never_declares: &[],
+        never: RUNTIMES,
+        never_in_tests: RUNTIMES,
+    },
+    Rule {
         package: "detcd-runtime-tokio",
         all_features: true,
         may_declare: None,

@@ -45,8 +45,8 @@ fn is_typed_python(path: &str, text: &str) -> bool {
     is_python(path, text) && !path.starts_with("tests/")
 }
 
-/// Runs all checks. A missing tool is a failure only if `tools_required`.
-pub fn run(root: &Path, tools_required: bool) -> Result<(), Failure> {
+/// Runs all checks.
+pub fn run(root: &Path) -> Result<(), Failure> {
     let files = tidy::Tree::read(root)?.other;
     let (mut missing, mut failed) = (Vec::new(), Vec::new());
     for check in CHECKS {
@@ -57,7 +57,8 @@ pub fn run(root: &Path, tools_required: bool) -> Result<(), Failure> {
             continue;
         }
         if !is_installed(tool, "--version") {
-            println!("skipped: {tool} is not installed; to install it: python3 -m pip install {package}");
+            let reason = format!("{tool} is not installed; to install it: python3 -m pip install {package}");
+            failed.extend(detcd_test_cluster::skip(&reason).err());
             missing.push(tool);
             continue;
         }
@@ -67,9 +68,6 @@ pub fn run(root: &Path, tools_required: bool) -> Result<(), Failure> {
         } else {
             failed.push(command);
         }
-    }
-    if tools_required && !missing.is_empty() {
-        failed.push(format!("missing {}", missing.join(", ")));
     }
     if failed.is_empty() { Ok(()) } else { Err(Failure::new(format!("scripts: {}", failed.join("; ")))) }
 }

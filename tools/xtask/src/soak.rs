@@ -108,8 +108,7 @@ fn salvage(root: &Path) -> Result<(), Failure> {
 
 fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
     let Some(cgroup) = options.cgroup.clone() else {
-        println!("skipped: needs --cgroup");
-        return Ok(());
+        return crate::skip("needs --cgroup");
     };
     let (etcd, first) =
         (options.binaries.as_ref().map(|folder| folder.join("etcd")), simulator::commit_number(root)?);
@@ -118,8 +117,7 @@ fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
 
 fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
     let Some(writer) = options.against.clone() else {
-        println!("skipped: needs --against");
-        return Ok(());
+        return crate::skip("needs --against");
     };
     let ours = options.binaries.as_ref().map(|folder| folder.join("etcd"));
     kills::run(root, &kills::Options { writer, ours, kills: kills::KILLS })
@@ -147,8 +145,7 @@ fn test_programs(root: &Path, options: &Options, name: &str, args: &[&str]) -> R
     let real = options.against.as_deref().map(std::path::absolute).transpose()?;
     let real = real.as_deref().and_then(Path::parent);
     if real.is_none() && args.iter().any(|arg| arg.starts_with("REAL/")) {
-        println!("skipped: needs --against");
-        return Ok(());
+        return crate::skip("needs --against");
     }
     let ours = match &options.binaries {
         Some(folder) => std::path::absolute(folder)?,

@@ -21,6 +21,7 @@ const CHECKS: &[Step] = &[
     ("tidy", tidy::run),
     ("purity", purity::run),
     ("core without std", core_without_std),
+    ("scripts", scripts::run),
 ];
 
 const CLIPPY: Step = (
@@ -28,11 +29,6 @@ const CLIPPY: Step = (
     // Without the seeded bugs, as it ships; the tests compile them in.
     |root| cargo(root, &[&["clippy"], SHIPPED, &["--all-targets"]].concat()),
 );
-
-/// Shell and Python. Skips the checks whose tool is not installed.
-const SCRIPTS: Step = ("scripts", |root| scripts::run(root, false));
-
-const SCRIPTS_WITH_ALL_TOOLS: Step = ("scripts", |root| scripts::run(root, true));
 
 /// The tests include this check.
 const GENERATED: Step = ("codegen", |root| codegen(root, true));
@@ -65,16 +61,15 @@ const FIX: &[Step] = &[
 
 pub fn verify(root: &Path, tests: bool) -> Result<(), Failure> {
     let last = if tests { TESTS } else { &[CLIPPY, GENERATED] };
-    run_all("verify", root, &[CHECKS, &[SCRIPTS], last].concat())
+    run_all("verify", root, &[CHECKS, last].concat())
 }
 
 pub fn fix(root: &Path) -> Result<(), Failure> {
     run_all("fix", root, FIX)
 }
 
-pub fn ci(root: &Path, tools_required: bool) -> Result<(), Failure> {
-    let scripts = if tools_required { SCRIPTS_WITH_ALL_TOOLS } else { SCRIPTS };
-    let steps = [CHECKS, &[scripts], TESTS, SIMULATOR].concat();
+pub fn ci(root: &Path) -> Result<(), Failure> {
+    let steps = [CHECKS, TESTS, SIMULATOR].concat();
     std::thread::scope(|scope| {
         // With the lowest priority: many tests wait for servers and leave the CPU idle.
         scope.spawn(|| clients::build_for_ci(root));
@@ -141,8 +136,7 @@ fn core_without_std(root: &Path) -> Result<(), Failure> {
             .status();
     }
     if !bare_target_installed() {
-        println!("skipped: rustup cannot install the target {BARE_TARGET}");
-        return Ok(());
+        return crate::skip(&format!("rustup cannot install the target {BARE_TARGET}"));
     }
     cargo(root, &["check", "--locked", "--package", "detcd-core", "--target", BARE_TARGET])
 }

@@ -23,7 +23,6 @@ use draw::Draw;
 use judge::Judge;
 use plan::{Case, Plan};
 use report::Report;
-use std::io::Write as _;
 use std::ops::Range;
 use verdict::Verdict;
 
@@ -71,10 +70,7 @@ fn verdicts_are_those_of_go() {
         Ok(judge) => judge,
         Err(why) => {
             assert!(seeds().is_none(), "{why}");
-            // The test harness would hide what a macro prints.
-            writeln!(std::io::stderr(), "chains of certificates are not compared: {why}")
-                .expect("it is open");
-            return;
+            return detcd_test_cluster::skip(&why).unwrap();
         }
     };
     let seeds = seeds().unwrap_or(0..USUAL);

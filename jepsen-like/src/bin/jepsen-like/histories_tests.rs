@@ -1,15 +1,15 @@
-use std::path::{Path, PathBuf};
+use detcd_test_cluster::TempDir;
+use std::path::Path;
 
 use super::{find, read};
 
-/// A folder that is removed after the test.
-struct Folder(PathBuf);
+struct Tree(TempDir);
 
-impl Folder {
+impl Tree {
     fn new(name: &str, files: &[(&str, &str)]) -> Self {
-        let folder = std::env::temp_dir().join(format!("jepsen-like-{}-{name}", std::process::id()));
+        let folder = TempDir::new(name);
         for (path, text) in files {
-            let path = folder.join(path);
+            let path = folder.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
@@ -18,14 +18,8 @@ impl Folder {
 
     /// All histories below a path, relative to the folder.
     fn histories(&self, below: &str) -> Vec<String> {
-        let found = find(&[self.0.join(below)]).unwrap();
-        found.iter().map(|path| path.strip_prefix(&self.0).unwrap().display().to_string()).collect()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        std::fs::remove_dir_all(&self.0).expect("it was made here");
+        let found = find(&[self.0.path().join(below)]).unwrap();
+        found.iter().map(|path| path.strip_prefix(self.0.path()).unwrap().display().to_string()).collect()
     }
 }
 
@@ -33,7 +27,7 @@ const HISTORY: &str = "{:process 0, :type :invoke, :f :read}\n";
 
 #[test]
 fn a_run_of_jepsen_is_one_history() {
-    let store = Folder::new(
+    let store = Tree::new(
         "store",
         &[
             ("etcd/20250203T100000/history.edn", HISTORY),
@@ -50,8 +44,8 @@ fn a_run_of_jepsen_is_one_history() {
         ],
     );
     let runs = ["etcd/20250203T100000/history.edn", "etcd/20250203T110000/jepsen.log"];
-    std::os::unix::fs::symlink("etcd/20250203T110000", store.0.join("latest")).unwrap();
-    std::os::unix::fs::symlink("20250203T100000", store.0.join("etcd/current")).unwrap();
+    std::os::unix::fs::symlink("etcd/20250203T110000", store.0.path().join("latest")).unwrap();
+    std::os::unix::fs::symlink("20250203T100000", store.0.path().join("etcd/current")).unwrap();
     assert_eq!(store.histories(""), runs);
     assert_eq!(store.histories("latest"), ["latest/jepsen.log"]);
     assert_eq!(
@@ -62,7 +56,7 @@ fn a_run_of_jepsen_is_one_history() {
 
 #[test]
 fn other_folders_hold_a_history_in_each_file() {
-    let folder = Folder::new(
+    let folder = Tree::new(
         "plain",
         &[("b.edn", HISTORY), ("a/history.edn", HISTORY), ("a/other.json", "[]"), ("c.md", "")],
     );
@@ -73,14 +67,14 @@ fn other_folders_hold_a_history_in_each_file() {
 fn an_export_without_all_writes_is_incomplete() {
     let first = r#"{"ClientId":9,"Call":1,"Return":2,"Input":{"Type":"range","Range":{"Start":"nothing"}},"Output":{"Range":{},"Revision":1}}"#;
     let incomplete = |path: &Path| read(path).unwrap().incomplete;
-    let export = Folder::new("export", &[("client-9/operations.json", first)]);
-    assert!(incomplete(&export.0).is_some_and(|why| why.contains("older etcdsim")));
+    let export = Tree::new("export", &[("client-9/operations.json", first)]);
+    assert!(incomplete(export.0.path()).is_some_and(|why| why.contains("older etcdsim")));
     for (left_out, is_incomplete) in
         [(r#"{"reads":3}"#, false), (r#"{"writes":2}"#, true), (r#"{"expiries":1}"#, true)]
     {
-        std::fs::write(export.0.join("left-out.json"), left_out).unwrap();
-        assert_eq!(incomplete(&export.0).is_some(), is_incomplete, "{left_out}");
+        std::fs::write(export.0.path().join("left-out.json"), left_out).unwrap();
+        assert_eq!(incomplete(export.0.path()).is_some(), is_incomplete, "{left_out}");
     }
-    let of_etcd = Folder::new("of-etcd", &[("client-1/operations.json", &first.replace("nothing", "key"))]);
-    assert_eq!(incomplete(&of_etcd.0), None);
+    let of_etcd = Tree::new("of-etcd", &[("client-1/operations.json", &first.replace("nothing", "key"))]);
+    assert_eq!(incomplete(of_etcd.0.path()), None);
 }

@@ -72,7 +72,7 @@ pub async fn run(args: &LeasesArgs) -> Result<ExitCode, String> {
     print_puts("puts during expiry", &server, writes(usize::MAX, Duration::from_secs(args.watch))).await?;
     let expired = before.saturating_sub(listed(&server.connection).await?);
     println!("{expired} of {before} expired in {:.0} s", begin.elapsed().as_secs_f64());
-    server.close().await?;
+    drop(server);
     if folder.exists() {
         std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
     }

@@ -1,161 +1,16 @@
-//! Other processes of this machine: which one has made a connection, and how a child ends with this program.
+//! Names of other processes, for reports.
 
-use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
-use tokio::process::Command;
-
-/// Makes the child get `signal` when this program dies, even by SIGKILL. The child must be started by the main thread: the
-/// system sends the signal when the starting thread ends.
-#[allow(unsafe_code, reason = "only the child itself can ask for the signal")]
-pub fn end_with_this(command: &mut Command, signal: Signal) -> &mut Command {
-    let parent = getpid();
-    let ask = move || {
-        set_parent_process_death_signal(Some(signal))?;
-        if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
-    };
-    // SAFETY: between fork and exec the closure makes two system calls, and neither allocates nor locks.
-    unsafe { command.pre_exec(ask) }
-}
-
-/// The socket at the other end of a connection, if it is on this machine.
-pub struct Socket {
-    /// The target of a link in /proc/PID/fd.
-    link: String,
-}
-
-impl Socket {
-    /// The socket that has dialled `to` from `from`.
-    pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Socket> {
-        let inode = match ask_kernel(from, to) {
-            Ok(inode) => inode,
-            // Some sandboxes have no netlink. The tables take long to read on a machine with many sockets.
-            Err(_) => ["tcp", "tcp6"].iter().find_map(|name| {
-                in_table(&std::fs::read_to_string(format!("/proc/net/{name}")).ok()?, from.port(), to.port())
-            }),
-        };
-        inode.map(|inode| Socket { link: format!("socket:[{inode}]") })
-    }
-
-    pub fn is_open_in(&self, process: u32) -> bool {
-        let Ok(files) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
-        files
-            .flatten()
-            .any(|file| std::fs::read_link(file.path()).is_ok_and(|link| link.as_os_str() == &*self.link))
-    }
-
-    /// Looks at the descendants of this program first, parents before their children, and then at the newest processes.
-    pub fn owner(&self) -> Option<u32> {
-        let mut family = children(std::process::id());
-        let mut next = 0;
-        while let Some(&process) = family.get(next) {
-            if self.is_open_in(process) {
-                return Some(process);
-            }
-            family.extend(children(process));
-            next += 1;
-        }
-        let entries = std::fs::read_dir("/proc").ok()?.flatten();
-        let mut all: Vec<u32> =
-            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-        all.sort_unstable();
-        all.into_iter().rev().find(|process| self.is_open_in(*process))
-    }
-}
-
-fn children(process: u32) -> Vec<u32> {
-    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let lists: Vec<String> =
-        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
-    lists.iter().flat_map(|list| list.split_whitespace()).filter_map(|child| child.parse().ok()).collect()
-}
+use detcd_platform::{command_line, working_directory};
 
 /// A process for people, such as "python3 worker.py (pid 71)". Further arguments may be secrets.
 pub fn name(process: u32) -> String {
-    let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    let line = String::from_utf8_lossy(&line);
-    let mut words = line.split('\0').filter(|word| !word.is_empty());
+    let line = command_line(process);
+    let mut words = line.iter().map(String::as_str).filter(|word| !word.is_empty());
     let base = |word: &str| Path::new(word).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let program = words.next().map(base);
-    let script = words.take(2).find(|word| Path::new(&format!("/proc/{process}/cwd")).join(word).is_file());
+    let script = words.take(2).find(|word| working_directory(process).join(word).is_file());
     let shown: Vec<String> = program.into_iter().chain(script.map(base)).collect();
     format!("{} (pid {process})", detcd_client_lints::record::shown(shown.join(" ").as_bytes()))
-}
-
-/// Looks one socket up by its addresses, with the kernel's sock_diag. Returns its inode.
-fn ask_kernel(from: SocketAddr, to: SocketAddr) -> std::io::Result<Option<u32>> {
-    const SOCK_DIAG_BY_FAMILY: u16 = 20;
-    const REQUEST: u16 = 1;
-    const TCP: u8 = 6;
-    const REQUEST_BYTES: u32 = 72;
-    /// The offset of the inode in an answer, behind the header of netlink.
-    const INODE: usize = 16 + 68;
-    let address = |address: SocketAddr| match address.ip().to_canonical() {
-        IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    let family = if from.ip().to_canonical().is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let request = [
-        &REQUEST_BYTES.to_ne_bytes()[..],
-        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
-        &REQUEST.to_ne_bytes(),
-        // Sequence number and sender.
-        &[0; 8],
-        &[family.as_raw() as u8, TCP, 0, 0],
-        // All states.
-        &[0xff; 4],
-        &from.port().to_be_bytes(),
-        &to.port().to_be_bytes(),
-        &address(from),
-        &address(to),
-        // Any interface, and no cookie.
-        &[0; 4],
-        &[0xff; 8],
-    ];
-    let (kind, protocol) = (SocketType::DGRAM, Some(netlink::SOCK_DIAG));
-    let kernel = net::socket_with(AddressFamily::NETLINK, kind, SocketFlags::CLOEXEC, protocol)?;
-    net::send(&kernel, &request.concat(), SendFlags::empty())?;
-    let mut answer = [0; 512];
-    net::recv(&kernel, &mut answer[..], RecvFlags::DONTWAIT)?;
-    if answer[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
-        // The same error says that the socket is gone, or that the kernel lacks the module.
-        return Err(std::io::ErrorKind::NotFound.into());
-    }
-    Ok(answer[INODE..].first_chunk().map(|inode| u32::from_ne_bytes(*inode)).filter(|inode| *inode != 0))
-}
-
-/// The inode of the socket with these ports in /proc/net/tcp.
-fn in_table(table: &str, from: u16, to: u16) -> Option<u32> {
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_ascii_whitespace();
-        let port = |address: &str| u16::from_str_radix(address.rsplit(':').next()?, 16).ok();
-        let ends = (port(fields.nth(1)?)?, port(fields.next()?)?);
-        // The fields after the addresses: state, queues, timer, retransmissions, uid, timeout.
-        (ends == (from, to)).then(|| fields.nth(6)?.parse().ok()).flatten().filter(|inode| *inode != 0)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::{TcpListener, TcpStream};
-
-    use super::*;
-
-    #[test]
-    fn a_connection_leads_to_its_process_by_either_way() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let to = listener.local_addr().unwrap();
-        let stream = TcpStream::connect(to).unwrap();
-        let from = stream.local_addr().unwrap();
-        let socket = Socket::find(from, to).unwrap();
-        assert!(
-            socket.is_open_in(std::process::id())
-                && !socket.is_open_in(getppid().unwrap().as_raw_pid() as u32)
-        );
-        let listed = in_table(&std::fs::read_to_string("/proc/net/tcp").unwrap(), from.port(), to.port());
-        assert_eq!(socket.link, format!("socket:[{}]", listed.unwrap()));
-        assert!(name(std::process::id()).ends_with(&format!(" (pid {})", std::process::id())));
-    }
 }

@@ -78,7 +78,7 @@ fn version(node: &Node<Tokio>) -> Answer {
 /// and its Raft library.
 fn variables() -> Answer {
     let mut lines = vec![format!("\"cmdline\": {}", response::to_json(&arguments()))];
-    lines.extend(open_files_max().map(|max| format!("\"file_descriptor_limit\": {max}")));
+    lines.push(format!("\"file_descriptor_limit\": {}", open_files_max()));
     let mut answer = json(format!("{{\n{}\n}}\n", lines.join(",\n")));
     let kind = HeaderValue::from_static("application/json; charset=utf-8");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);

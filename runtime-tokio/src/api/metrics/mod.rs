@@ -78,7 +78,7 @@ impl Metrics {
         registry.register(Box::new(checks.clone()))?;
         registry.register(Box::new(checked.clone()))?;
         let node = services.node().clone();
-        let started = process::started();
+        let started = detcd_platform::start_time_seconds();
         Ok(Metrics { node, net, registry, scrapes, scraping, checks, checked, started, certificates })
     }
 

@@ -36,7 +36,7 @@ impl ProxyMetrics {
                 "Total number of cache misses.",
             )?,
             registry: Registry::new(),
-            started: process::started(),
+            started: detcd_platform::start_time_seconds(),
         };
         calls.register(&metrics.registry)?;
         let counters: [Box<dyn Collector>; 5] = [

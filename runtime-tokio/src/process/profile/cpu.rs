@@ -46,7 +46,7 @@ impl Slot {
 }
 
 /// Records the stack of a thread that was interrupted at this instruction. Runs in a signal handler.
-pub fn tick(instruction: usize) {
+fn tick(instruction: usize) {
     let slot =
         SLOT.get(NEXT.fetch_add(1, Ordering::Relaxed) % SLOTS).expect("a remainder is below the length");
     if slot.state.compare_exchange(FREE, FILLING, Ordering::Acquire, Ordering::Relaxed).is_err() {
@@ -76,7 +76,7 @@ struct TimerGuard;
 
 impl Drop for TimerGuard {
     fn drop(&mut self) {
-        if let Err(error) = probe::set_timer(Duration::ZERO) {
+        if let Err(error) = detcd_platform::set_profiling_timer(Duration::ZERO, tick) {
             tracing::warn!(%error, "cannot stop the CPU profile");
         }
         IS_RUNNING.store(false, Ordering::Release);
@@ -93,7 +93,7 @@ pub async fn samples(time: Duration) -> Result<Samples, String> {
     let mut samples = Samples::new();
     // Discard the samples that arrived after the end of the last profile.
     SLOT.iter().for_each(|slot| drop(slot.take()));
-    probe::set_timer(INTERVAL).map_err(|error| error.to_string())?;
+    detcd_platform::set_profiling_timer(INTERVAL, tick).map_err(|error| error.to_string())?;
     loop {
         let now = Instant::now();
         sleep_until(end.min(now + COLLECT_INTERVAL)).await;

@@ -1,14 +1,7 @@
-//! The unsafe part of profiles: the global allocator, the CPU timer's signal, and the walk up a stack.
-#![expect(unsafe_code, reason = "allocators and signal handlers have no safe interface")]
-use super::{cpu, heap};
-use std::{
-    alloc::{GlobalAlloc, Layout},
-    ffi::{c_int, c_void},
-    io,
-    mem::MaybeUninit,
-    ptr,
-    time::Duration,
-};
+//! The unsafe part of profiles: the global allocator and the walk up a stack.
+#![expect(unsafe_code, reason = "allocators and stack walks have no safe interface")]
+use super::heap;
+use std::alloc::{GlobalAlloc, Layout};
 
 /// A global allocator that heap profiles are taken from. While they are off, it costs one load for each operation.
 pub struct Sampled<A>(pub A);
@@ -55,52 +48,4 @@ pub fn walk(mut frame: impl FnMut(usize) -> bool) {
             address != 0 && frame(address)
         });
     }
-}
-
-/// Calls [`cpu::tick`] on a running thread each time the process has used this much CPU time, which must be less than a
-/// second. Zero stops that.
-pub fn set_timer(interval: Duration) -> io::Result<()> {
-    let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = on_tick;
-    // SAFETY: zeros are a valid `sigaction`: an empty mask and no flags.
-    let mut action: libc::sigaction = unsafe { MaybeUninit::zeroed().assume_init() };
-    action.sa_sigaction = handler as libc::sighandler_t;
-    action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
-    let interval = libc::timeval { tv_sec: 0, tv_usec: interval.subsec_micros().into() };
-    let timer = libc::itimerval { it_interval: interval, it_value: interval };
-    // The handler stays: a late signal without one would end the process.
-    // SAFETY: both structures are valid during the calls, and the handler may run at any time.
-    let results = unsafe {
-        [
-            libc::sigaction(libc::SIGPROF, &raw const action, ptr::null_mut()),
-            libc::setitimer(libc::ITIMER_PROF, &raw const timer, ptr::null_mut()),
-        ]
-    };
-    if results == [0, 0] { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-/// Runs between any two instructions of any thread, so it must neither allocate nor lock.
-extern "C" fn on_tick(_: c_int, _: *mut libc::siginfo_t, context: *mut c_void) {
-    // SAFETY: the address belongs to this thread, which continues with the same error number.
-    let error = unsafe { libc::__errno_location() };
-    // SAFETY: as above; `context` has the registers of the interrupted code.
-    let (before, instruction) = unsafe { (*error, instruction(context.cast())) };
-    cpu::tick(instruction);
-    // SAFETY: as above.
-    unsafe { *error = before };
-}
-
-/// The interrupted instruction.
-unsafe fn instruction(context: *const libc::ucontext_t) -> usize {
-    // SAFETY: the caller got the pointer from the kernel.
-    let registers = unsafe { &(*context).uc_mcontext };
-    #[cfg(target_arch = "x86_64")]
-    let instruction = registers.gregs[libc::REG_RIP as usize] as usize;
-    #[cfg(target_arch = "aarch64")]
-    let instruction = registers.pc as usize;
-    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-    let instruction = {
-        let _unknown = registers;
-        0
-    };
-    instruction
 }

@@ -1,18 +1,17 @@
 //! Which files stay.
 use super::{Settings, files::Files};
-use std::{fs, path::PathBuf, time::Duration};
+use detcd_test_cluster::TempDir;
+use std::{fs, time::Duration};
 
-struct Folder(PathBuf);
+struct RecordingDir(TempDir);
 
-impl Folder {
-    fn new(name: &str) -> Folder {
-        let path = std::env::temp_dir().join(format!("detcd-recorder-{name}-{}", std::process::id()));
-        fs::remove_dir_all(&path).ok();
-        Folder(path)
+impl RecordingDir {
+    fn new(name: &str) -> RecordingDir {
+        RecordingDir(TempDir::new(name))
     }
 
     fn settings(&self, bytes_max: u64) -> Settings {
-        Settings { folder: self.0.clone(), bytes_max, age_max: Duration::ZERO, hides_values: false }
+        Settings { folder: self.0.path().to_owned(), bytes_max, age_max: Duration::ZERO, hides_values: false }
     }
 
     fn open(&self, bytes_max: u64) -> Files {
@@ -21,15 +20,9 @@ impl Folder {
 
     fn names(&self) -> Vec<String> {
         let name = |entry: std::io::Result<fs::DirEntry>| entry.unwrap().file_name().into_string().unwrap();
-        let mut names: Vec<String> = fs::read_dir(&self.0).unwrap().map(name).collect();
+        let mut names: Vec<String> = fs::read_dir(self.0.path()).unwrap().map(name).collect();
         names.sort();
         names
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
     }
 }
 
@@ -39,7 +32,7 @@ fn name(number: usize) -> String {
 
 #[test]
 fn the_oldest_files_make_room_also_those_of_earlier_starts() {
-    let folder = Folder::new("room");
+    let folder = RecordingDir::new("room");
     for first in [0, 3] {
         let mut files = folder.open(1000);
         for number in first..first + 3 {
@@ -54,14 +47,14 @@ fn the_oldest_files_make_room_also_those_of_earlier_starts() {
         files.finish().unwrap();
     }
     assert_eq!(folder.names(), [name(3), name(4), name(5)]);
-    fs::write(folder.0.join("notes.txt"), "of the operator").unwrap();
+    fs::write(folder.0.path().join("notes.txt"), "of the operator").unwrap();
     folder.open(10).remove_old().unwrap();
     assert_eq!(folder.names(), ["notes.txt"]);
 }
 
 #[test]
 fn each_member_needs_a_folder_of_its_own() {
-    let folder = Folder::new("shared");
+    let folder = RecordingDir::new("shared");
     let files = folder.open(1000);
     let why = Files::open(&folder.settings(1000)).err().unwrap().to_string();
     assert!(why.contains("each member needs one of its own"), "{why}");
@@ -71,7 +64,7 @@ fn each_member_needs_a_folder_of_its_own() {
 
 #[test]
 fn a_start_comes_after_those_in_the_folder() {
-    let folder = Folder::new("lives");
+    let folder = RecordingDir::new("lives");
     let mut files = folder.open(1000);
     assert_eq!(files.started_ns_min(), 0);
     files.begin(&name(5)).unwrap();
@@ -81,7 +74,7 @@ fn a_start_comes_after_those_in_the_folder() {
 
 #[test]
 fn a_file_that_is_too_large_alone_is_an_error() {
-    let folder = Folder::new("large");
+    let folder = RecordingDir::new("large");
     let mut files = folder.open(1000);
     assert!(files.require_room(1000).is_ok() && files.require_room(1001).is_err());
     files.begin(&name(0)).unwrap();

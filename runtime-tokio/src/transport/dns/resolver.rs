@@ -89,7 +89,7 @@ impl Sources {
 
     fn of_system() -> Sources {
         let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
-        let conf = ResolvConf::parse(&read("/etc/resolv.conf"), read("/proc/sys/kernel/hostname").trim());
+        let conf = ResolvConf::parse(&read("/etc/resolv.conf"), &detcd_platform::host_name());
         Sources::new(conf, &read("/etc/hosts"), &read("/etc/nsswitch.conf"))
     }
 }

@@ -1,5 +1,5 @@
 //! Hosts, ports and IPv6 zones in Go's syntax.
-use rustix::net::{AddressFamily, SocketFlags, SocketType, netdevice, socket_with};
+use detcd_platform::interface_index;
 use std::{
     borrow::Cow,
     net::{Ipv6Addr, SocketAddr, SocketAddrV6},
@@ -40,11 +40,6 @@ pub fn parse_ip(host: &str) -> Option<SocketAddr> {
     let address: Ipv6Addr = address.parse().ok()?;
     let index = interface_index(zone).or_else(|| zone.parse().ok());
     Some(SocketAddrV6::new(address, 0, 0, index.unwrap_or(0)).into())
-}
-
-fn interface_index(name: &str) -> Option<u32> {
-    let socket = socket_with(AddressFamily::INET6, SocketType::DGRAM, SocketFlags::CLOEXEC, None).ok()?;
-    netdevice::name_to_index(socket, name).ok()
 }
 
 /// The authority of a URL as an address to dial: in a URL, `%25` precedes a zone (RFC 6874).

@@ -48,8 +48,9 @@ pub fn bind(
         |other: &SocketAddr| other.port() == address.port() && other.is_ipv4() != address.is_ipv4();
     let is_dual_stack =
         address.ip().is_unspecified() && (address.port() == 0 || !others.iter().any(is_rival));
-    let bound = open(address, is_dual_stack, |domain| Socket::new(domain, Type::STREAM.nonblocking(), None))
-        .and_then(|(socket, address)| {
+    let bound = open(address, is_dual_stack, |domain| Socket::new(domain, Type::STREAM, None)).and_then(
+        |(socket, address)| {
+            socket.set_nonblocking(true)?;
             // Permits a restart while old connections are in TIME_WAIT. Go always sets it.
             socket.set_reuse_address(true)?;
             if options.reuse_port {
@@ -59,7 +60,8 @@ pub fn bind(
             socket.bind(&address.into())?;
             socket.listen(BACKLOG)?;
             Ok(socket.into())
-        });
+        },
+    );
     bound.map_err(|error| format!("listen tcp {address}: bind: {}", go_text(&error)))
 }
 

@@ -18,10 +18,10 @@ pub use options::Options;
 pub use seats::{Port, Seat, SeatHandle};
 
 use crate::transport::tls::Greeted;
-use rustix::net::{self, SendAncillaryBuffer, SendFlags};
 use std::{
     io,
     net::{IpAddr, SocketAddr},
+    os::fd::AsFd as _,
     path::PathBuf,
     pin::Pin,
     sync::Arc,
@@ -199,7 +199,7 @@ pub trait SendParts: AsyncWrite {
 
 impl SendParts for Stream {
     fn joins_parts(&self) -> bool {
-        matches!(self, Stream::Tcp(_) | Stream::Accepted(..))
+        detcd_platform::COALESCES_SENDS && matches!(self, Stream::Tcp(_) | Stream::Accepted(..))
     }
 
     fn poll_send_part(
@@ -212,10 +212,8 @@ impl SendParts for Stream {
         };
         loop {
             ready!(stream.poll_write_ready(context))?;
-            let sent = stream.try_io(Interest::WRITABLE, || {
-                let mut nothing = SendAncillaryBuffer::default();
-                Ok(net::sendmsg(&*stream, slices, &mut nothing, SendFlags::MORE | SendFlags::NOSIGNAL)?)
-            });
+            let sent =
+                stream.try_io(Interest::WRITABLE, || detcd_platform::send_more(stream.as_fd(), slices));
             match sent {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 sent => return Poll::Ready(sent),

@@ -35,12 +35,7 @@ impl Options {
         socket.set_tcp_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(self.keepalive_idle).with_interval(KEEPALIVE_INTERVAL);
         socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
-        match self.user_timeout {
-            // The kernel takes milliseconds in an int.
-            Some(timeout) => {
-                socket.set_tcp_user_timeout(Some(timeout.min(Duration::from_millis(i32::MAX as u64))))
-            }
-            None => Ok(()),
-        }
+        self.user_timeout
+            .map_or(Ok(()), |timeout| detcd_platform::set_tcp_user_timeout(socket.as_fd(), timeout))
     }
 }

@@ -11,7 +11,7 @@ use crate::peer::{
 };
 use futures_util::FutureExt as _;
 use socket2::{Domain, SockRef, Socket, Type};
-use std::{fs, io::Write as _, os::fd::AsFd, time::Duration};
+use std::{fs, os::fd::AsFd, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{sleep, timeout},
@@ -37,8 +37,7 @@ async fn connect(address: impl ToString) -> TcpStream {
 fn has_ipv6() -> bool {
     let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
     if !has_ipv6 {
-        // The test harness does not capture this output.
-        writeln!(io::stderr(), "NOT TESTED: IPv6 sockets: this machine has no address ::1").unwrap();
+        detcd_test_cluster::skip("this machine has no address ::1").unwrap();
     }
     has_ipv6
 }
@@ -299,7 +298,7 @@ fn unix_urls_are_parsed_as_in_etcd() {
 
 #[tokio::test]
 async fn a_socket_replaces_an_old_file_and_removes_only_its_own() {
-    let folder = crate::testing::Folder::new("sockets");
+    let folder = detcd_test_cluster::TempDir::new("sockets");
     let path = folder.path().join("a.sock");
     fs::write(&path, "left").unwrap();
     let first = Listener::unix(&path, Port::Client).unwrap();

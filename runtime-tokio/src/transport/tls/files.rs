@@ -97,12 +97,12 @@ pub fn revoked(file: &str) -> Result<BTreeSet<Vec<u8>>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Folder;
+    use detcd_test_cluster::TempDir;
     use rustls::crypto::aws_lc_rs;
 
     #[test]
     fn an_encrypted_key_has_a_clear_error() {
-        let folder = Folder::new("key");
+        let folder = TempDir::new("key");
         let file = folder.path().join("tls.key");
         let pem = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMAA=\n-----END ENCRYPTED PRIVATE KEY-----\n";
         fs::write(&file, pem).unwrap();

@@ -1,5 +1,6 @@
 use super::*;
-use crate::{testing::Folder, transport::socket::Stream};
+use crate::transport::socket::Stream;
+use detcd_test_cluster::TempDir;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
     ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
@@ -35,11 +36,11 @@ fn params(common_name: &str, change: impl FnOnce(&mut CertificateParams)) -> Cer
     params
 }
 
-struct Site(Folder);
+struct Site(TempDir);
 
 impl Site {
     fn new() -> Site {
-        Site(Folder::new("tls"))
+        Site(TempDir::new("tls"))
     }
 
     fn file(&self, name: &str) -> String {

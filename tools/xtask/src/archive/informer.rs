@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{Bench, now_us, output, rfc3339, s3};
-use crate::bench::cluster::Process;
+use detcd_test_cluster::Process;
 
 pub fn run(bench: &Bench, source: &Path, tools: &Path) -> Result<(), String> {
     let (program, url, server) =
@@ -41,5 +41,9 @@ pub fn run(bench: &Bench, source: &Path, tools: &Path) -> Result<(), String> {
         }
         input.write_all(b"\n").map_err(|error| error.to_string())?;
     }
-    if informer.wait(&bench.stop)?.success() { Ok(()) } else { Err("the informer has failed".to_owned()) }
+    if bench.stop.wait_for(&mut informer)?.success() {
+        Ok(())
+    } else {
+        Err("the informer has failed".to_owned())
+    }
 }

@@ -98,7 +98,7 @@ fn compare_moments(
         let time = rfc3339(at_ms)?;
         let (_, warnings) =
             bench.archive(&proxy.address, &["restore", url, &snapshot.to_string_lossy(), "--time", &time])?;
-        reader.kill_all()?;
+        reader.kill_all();
         bench.serve(&mut reader, &snapshot, &["--keep-revisions"])?;
         let range = reader.call(&reader.clients()[0], "kv/range", r#"{"key":"AA==","range_end":"AA=="}"#)?;
         match writers::compare(puts, at_ms * 1000, &range).map_err(|why| format!("at {time}: {why}"))? {

@@ -6,11 +6,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use detcd_loadgen::unused_port;
+use detcd_test_cluster::unused_port;
 
 use super::output;
 use crate::bench::Stop;
-use crate::bench::cluster::{Process, last_line};
+use crate::bench::cluster::last_line;
+use detcd_test_cluster::Process;
 
 const MODULE: &str = "github.com/versity/versitygw/cmd/versitygw@v1.8.0";
 pub const BUCKET: &str = "backups";

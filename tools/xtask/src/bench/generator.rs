@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::Stop;
-use super::cluster::{Cluster, Process};
+use super::cluster::Cluster;
 use super::table::Row;
+use detcd_test_cluster::Process;
 
 /// Enough requests in flight to fill a server fast.
 pub const FILL: &str = "put connections=20 clients=400";
@@ -62,7 +63,7 @@ impl Generator {
     }
 
     pub fn end(&self, mut load: Process) -> Result<Output, String> {
-        let status = load.wait(&self.stop)?;
+        let status = self.stop.wait_for(&mut load)?;
         let (mut output, mut errors) = (String::new(), String::new());
         let read = load.0.stdout.take().map(|mut it| it.read_to_string(&mut output));
         read.transpose().map_err(|error| error.to_string())?;

@@ -17,8 +17,7 @@ const MARK: &str = "*phase_begins*";
 /// Prints the instructions per request beside those of the last release. A difference is no failure.
 pub fn run(root: &Path, etcdsim: &Path, is_saved: bool) -> Result<(), Failure> {
     if Command::new("valgrind").arg("--version").output().is_err() {
-        println!("skipped: valgrind is not installed");
-        return Ok(());
+        return crate::skip("valgrind is not installed");
     }
     let counts = count(etcdsim)?;
     let saved = std::fs::read_to_string(root.join(SAVED)).unwrap_or_default();

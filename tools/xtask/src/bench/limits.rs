@@ -107,7 +107,7 @@ impl Bench {
         limit: u64,
         keys: u32,
     ) -> Result<Measured, String> {
-        cluster.kill_all()?;
+        cluster.kill_all();
         limited.set(limit)?;
         let start = cluster.restart()?.as_secs_f64() * 1e3;
         let mut rows =

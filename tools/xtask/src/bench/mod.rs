@@ -80,6 +80,19 @@ pub struct Options {
 pub struct Stop(Arc<AtomicBool>);
 
 impl Stop {
+    /// Waits until `process` exits. Fails on Ctrl-C.
+    pub fn wait_for(
+        &self,
+        process: &mut detcd_test_cluster::Process,
+    ) -> Result<std::process::ExitStatus, String> {
+        loop {
+            if let Some(status) = process.0.try_wait().map_err(|error| error.to_string())? {
+                return Ok(status);
+            }
+            self.sleep(Duration::from_millis(2))?;
+        }
+    }
+
     pub fn by_signal() -> Result<Stop, Failure> {
         let stop = Stop::default();
         for signal in [SIGINT, SIGTERM] {

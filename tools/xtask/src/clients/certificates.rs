@@ -78,7 +78,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("clients-certificates-{}", std::process::id()));
         let certificates = match Certificates::issue(folder.clone()) {
             Ok(certificates) => certificates,
-            Err(Failure(why)) if why.starts_with("openssl: ") => return eprintln!("skipped: {why}"),
+            Err(Failure(why)) if why.starts_with("openssl: ") => return crate::skip(&why).unwrap(),
             Err(Failure(why)) => panic!("{why}"),
         };
         let [(_, authority), (_, client), _] = certificates.variables();

@@ -2,25 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use detcd_loadgen::unused_port;
+use detcd_test_cluster::{Signal, unused_address};
 
 use super::certificates::Certificates;
-use super::process::last_line;
 use crate::Failure;
+use crate::bench::{Stop, cluster::http};
 
 /// Maximum time to start or stop.
 const TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Server {
-    child: Child,
-    endpoint: String,
+    member: detcd_test_cluster::Server,
     /// Where it answers /health and /metrics without TLS.
     metrics: String,
     socket: PathBuf,
@@ -39,47 +34,29 @@ impl Server {
             std::fs::remove_dir_all(&data)?;
         }
         std::fs::create_dir_all(&data)?;
-        let address = || unused_port().map(|port| format!("127.0.0.1:{port}"));
-        let (client, peer, metrics) = (address()?, address()?, address()?);
         let (http, unix) = if certificates.is_some() { ("https", "unixs") } else { ("http", "unix") };
-        let (client_url, peer_url) = (format!("{http}://{client}"), format!("http://{peer}"));
+        let (client_url, peer_url) =
+            (format!("{http}://{}", unused_address()?), format!("http://{}", unused_address()?));
+        let mut member = detcd_test_cluster::Server::member(etcd, &data, "one", &client_url, &peer_url);
         // The path of a socket is limited to about 100 bytes, so it is not in `scratch`.
         let socket = std::env::temp_dir().join(format!("clients-{}.sock", std::process::id()));
-        let log = scratch.join("server.log");
-        let file = File::create(&log)?;
-        let mut command = Command::new(etcd);
-        command
-            .args(["--name", "one", "--data-dir"])
-            .arg(data.join("one.etcd"))
-            .arg(format!("--listen-client-urls={client_url},{unix}://{}", socket.display()))
-            .args(["--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-            .arg(format!("--initial-cluster=one={peer_url}"))
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file);
+        member.set("listen-client-urls", &format!("{client_url},{unix}://{}", socket.display()));
+        member.log = scratch.join("server.log");
+        File::create(&member.log)?;
+        let mut metrics = member.client.clone();
         if let Some(certificates) = certificates {
-            command.args(certificates.flags()).arg(format!("--listen-metrics-urls=http://{metrics}"));
+            metrics = unused_address()?;
+            member.args.extend(certificates.flags());
+            member.set("listen-metrics-urls", &format!("http://{metrics}"));
         }
-        let child = command.spawn().map_err(|error| Failure::new(format!("{}: {error}", etcd.display())))?;
-        let metrics = if certificates.is_some() { metrics } else { client.clone() };
-        let mut server = Server { child, endpoint: client, metrics, socket, data };
-        let start = Instant::now();
-        while !server.is_healthy() {
-            if let Some(status) = server.child.try_wait()? {
-                return Err(Failure::new(format!("the server exited with {status}: {}", last_line(&log))));
-            }
-            if start.elapsed() > TIMEOUT {
-                return Err(Failure::new(format!("the server does not become healthy: {}", last_line(&log))));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(server)
+        member.start()?;
+        member.wait_ready(TIMEOUT, |_| Ok(get(&metrics, "/health").is_ok()))?;
+        Ok(Server { member, metrics, socket, data })
     }
 
     /// Host and port for clients.
     pub fn endpoint(&self) -> &str {
-        &self.endpoint
+        &self.member.client
     }
 
     /// The Unix socket for clients.
@@ -89,50 +66,25 @@ impl Server {
 
     /// Stops the server with SIGTERM. Returns whether it was still running.
     pub fn stop(mut self) -> Result<bool, Failure> {
-        if self.child.try_wait()?.is_some() {
-            return Ok(false);
-        }
-        let sent = Command::new("kill").arg(self.child.id().to_string()).status()?;
-        if !sent.success() {
-            return Err(Failure::new("the server cannot be signalled"));
-        }
-        let start = Instant::now();
-        while self.child.try_wait()?.is_none() {
-            if start.elapsed() > TIMEOUT {
-                return Err(Failure::new("the server does not exit after SIGTERM"));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(true)
+        let was_running = self.member.exit_status().is_none();
+        self.member.signal(Signal::TERM)?;
+        self.member.wait_exit(TIMEOUT)?;
+        Ok(was_running)
     }
 
     /// Number of calls since the start, by `service/method`.
     pub fn calls(&self) -> Result<BTreeMap<String, u64>, Failure> {
-        Ok(super::calls::parse(&self.get("/metrics")?))
+        Ok(super::calls::parse(&get(&self.metrics, "/metrics")?))
     }
+}
 
-    fn is_healthy(&self) -> bool {
-        self.get("/health").is_ok_and(|response| response.starts_with("HTTP/1.1 200 "))
-    }
-
-    /// Returns the response with its headers.
-    fn get(&self, path: &str) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(&self.metrics)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", self.metrics)?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    }
+fn get(address: &str, path: &str) -> Result<String, String> {
+    http(&Stop::default(), address, "GET", path, "")
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if !matches!(self.child.try_wait(), Ok(Some(_)))
-            && let Err(error) = self.child.kill().and_then(|()| self.child.wait())
-        {
-            eprintln!("the server (process {}) is still running: {error}", self.child.id());
-        }
+        self.member.kill();
         if let Err(error) = std::fs::remove_dir_all(&self.data) {
             eprintln!("{}: {error}", self.data.display());
         }

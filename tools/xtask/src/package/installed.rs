@@ -11,12 +11,10 @@ use crate::soak::{is_installed, script};
 /// Installs the Debian package over Debian's own etcd.
 pub fn debian(root: &Path) -> Result<(), Failure> {
     if !std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
-        println!("skipped: only root can make a Debian system");
-        return Ok(());
+        return crate::skip("only root can make a Debian system");
     }
     if !is_installed("debootstrap", "--version") {
-        println!("skipped: debootstrap is not installed; to install it: apt-get install debootstrap");
-        return Ok(());
+        return crate::skip("debootstrap is not installed; to install it: apt-get install debootstrap");
     }
     // Static programs of this target need no further tools.
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
@@ -33,8 +31,9 @@ pub fn debian(root: &Path) -> Result<(), Failure> {
 /// Renders the Helm chart.
 pub fn chart(root: &Path) -> Result<(), Failure> {
     if !is_installed("helm", "version") {
-        println!("skipped: helm is not installed; to install it: go install helm.sh/helm/v3/cmd/helm@latest");
-        return Ok(());
+        return crate::skip(
+            "helm is not installed; to install it: go install helm.sh/helm/v3/cmd/helm@latest",
+        );
     }
     script(root, "chart.sh", None::<&str>, None)
 }

@@ -11,9 +11,9 @@ use std::process::Command;
 use clap::{Args, ValueEnum};
 
 use crate::Failure;
-use crate::bench::cluster::Process;
 use crate::bench::{Folder, Stop, free_disk};
 use crate::cargo::{cargo_command, target_dir};
+use detcd_test_cluster::Process;
 
 pub const HELP: &str = "\
 Builds the program with counters, records a profile of typical work, and builds the program again with it. That takes two \
@@ -202,7 +202,7 @@ impl Build<'_> {
         cargo.args(["--package", self.program.package(), "--bin", name]);
         // With an explicit target, the flags do not apply to build scripts and macros.
         cargo.args(["--target", self.target, "--target-dir"]).arg(target_dir);
-        if !Process::start(&mut cargo)?.wait(stop)?.success() {
+        if !stop.wait_for(&mut Process::start(&mut cargo)?)?.success() {
             return Err(format!("{name} does not build, see above"));
         }
         Ok(target_dir.join(self.target).join("release").join(name))

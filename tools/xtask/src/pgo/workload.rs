@@ -8,10 +8,11 @@ use std::process::{Command, Stdio};
 use super::Program;
 use crate::Failure;
 use crate::bench::Stop;
-use crate::bench::cluster::{Cluster, Process, last_line};
+use crate::bench::cluster::{Cluster, last_line};
 use crate::bench::generator::{FILL, Generator, load_of};
 use crate::bench::table::{Group, ROWS};
 use crate::cargo::release;
+use detcd_test_cluster::Process;
 
 const KEYS: u32 = 100_000;
 
@@ -89,7 +90,7 @@ pub fn etcdsim(
     let mut command = Command::new(etcdsim);
     command.args(run.split(' ')).args(["--progress", "none"]);
     command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
-    let status = Process::start(&mut command)?.wait(stop)?;
+    let status = stop.wait_for(&mut Process::start(&mut command)?)?;
     let text = std::fs::read_to_string(&log).map_err(|error| format!("{}: {error}", log.display()))?;
     // The last line of every summary.
     if !text.lines().any(|line| line.starts_with("transcript ")) {

@@ -44,7 +44,7 @@ const DRIVER: &[&[&str]] = &[
 ];
 
 const RUNTIME_TOKIO: &[&[&str]] = &[
-    &["process", "testing"],
+    &["process"],
     &["disk", "jwt", "transport"],
     &["protocol"],
     &["peer"],

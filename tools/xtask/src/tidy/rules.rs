@@ -30,6 +30,11 @@ pub const ALL: &[Rule] = &[
     Rule { name: "sim-words", summary: "no tokio and no tonic in the simulator", check: sim_words },
     Rule { name: "effect", summary: "runtime-tokio does not use the driver's effects", check: effect },
     Rule { name: "sockets", summary: "only `socket` and `dns` bind, connect and resolve", check: sockets },
+    Rule {
+        name: "platform",
+        summary: "programs use Linux-only calls through crates/platform",
+        check: platform,
+    },
     Rule { name: "unfinished", summary: "no todo!, unimplemented!, dbg! or ignored test", check: unfinished },
     Rule { name: "dropped", summary: "every `let _ =` has a comment with the reason", check: dropped },
     Rule { name: "length", summary: "a source file has at most 600 lines", check: length },
@@ -106,6 +111,18 @@ const SOCKET_WORDS: &[&str] = &[
     "lookup_host",
 ];
 
+const USE_PLATFORM: &str = "add a function with a fallback to crates/platform";
+const USE_STD_SYNC: &str = "use `File::sync_all` or `sync_data`, which are F_FULLFSYNC on macOS";
+
+const PLATFORM_WORDS: &[(&str, &str)] = &[
+    ("target_os", USE_PLATFORM),
+    ("linux", USE_PLATFORM),
+    ("procfs", USE_PLATFORM),
+    ("libc::fsync", USE_STD_SYNC),
+    ("fs::fsync", USE_STD_SYNC),
+    ("fdatasync", USE_STD_SYNC),
+];
+
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!", "#[ignore"];
 
 const LINES_MAX: usize = 600;
@@ -177,6 +194,21 @@ fn sockets(tree: &Tree, report: Report) {
     for source in files(tree, "src/").chain(files(tree, "runtime-tokio/src/")) {
         if !owners.iter().any(|owner| source.path.starts_with(owner)) {
             words(source, &source.shipped, &forbidden, report);
+        }
+    }
+}
+
+fn platform(tree: &Tree, report: Report) {
+    let is_shipped = |source: &&Source| {
+        !["tools/", "crates/platform/", "core/"].iter().any(|dir| source.path.starts_with(dir))
+    };
+    for source in tree.rust.iter().filter(is_shipped) {
+        words(source, &source.shipped, PLATFORM_WORDS, report);
+        // `shipped` has neither tests nor the contents of strings.
+        for (at, (text, code)) in source.text.lines().zip(source.shipped.lines()).enumerate() {
+            if !code.trim().is_empty() && ["\"/proc", "\"/sys/"].iter().any(|path| text.contains(path)) {
+                report(&source.path, at + 1, format!("a path of Linux: {USE_PLATFORM}"));
+            }
         }
     }
 }

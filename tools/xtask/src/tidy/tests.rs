@@ -167,6 +167,14 @@ fn rooms_are_found_in_groups_and_behind_super() {
 }
 
 #[test]
+fn linux_outside_the_platform_crate_is_found() {
+    let code = "read(\"/proc/self/status\");\nuse std::os::linux::net;\nlibc::fsync(fd);\nfile.sync_all();";
+    check("platform", "src/run.rs", code, &[1, 2, 3]);
+    check("platform", "crates/platform/src/linux/files.rs", code, &[]);
+    check("platform", "tests/it/memory.rs", code, &[]);
+}
+
+#[test]
 fn unfinished_work_is_found() {
     check("unfinished", "src/run.rs", "fn a() { todo!() }", &[1]);
     check("unfinished", "src/run.rs", "unimplemented!(\"x\")", &[1]);

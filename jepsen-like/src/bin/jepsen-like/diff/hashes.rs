@@ -80,7 +80,7 @@ async fn round(args: &HashesArgs, seed: u64) -> Result<usize, String> {
     for revision in [last - KEPT / 2, 0] {
         different += compare(&pair, seed, revision).await?;
     }
-    pair.close().await?;
+    drop(pair);
     std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
     Ok(different)
 }

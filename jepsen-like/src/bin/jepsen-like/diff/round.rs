@@ -84,7 +84,7 @@ impl Rounds {
                 break;
             }
         }
-        pair.close().await?;
+        drop(pair);
         if !self.keep && is_repeatable {
             std::fs::remove_dir_all(&folder).map_err(at_path(&folder))?;
         }

@@ -2,19 +2,16 @@
 //! their ports.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum as _};
-use detcd_loadgen::unused_port;
-use rustix::process::Signal;
-use tokio::process::{Child, Command};
+use detcd_test_cluster::log_tail;
+use tokio::process::Command;
 
 use super::address::{Address, ClientFiles, HTTP1};
 use super::certificates::Certificates;
 use super::fetch::{self, Version};
 use super::rpc::Connection;
-use crate::processes::end_with_this;
 use crate::util::at_path;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,8 +93,8 @@ impl Target {
 pub struct Server {
     address: Address,
     pub connection: Connection,
-    child: Option<Child>,
-    log: Option<PathBuf>,
+    /// `None` for a server that was already running.
+    member: Option<detcd_test_cluster::Server>,
 }
 
 impl Server {
@@ -118,10 +115,10 @@ impl Server {
         }
     }
 
-    /// A running server. [`Server::close`] leaves it running.
+    /// A running server. Dropping the handle leaves it running.
     pub async fn connect(address: &Address) -> Result<Server, String> {
         let connection = Connection::connect(address).await?;
-        Ok(Server { address: address.clone(), connection, child: None, log: None })
+        Ok(Server { address: address.clone(), connection, member: None })
     }
 
     pub fn address(&self) -> &Address {
@@ -129,7 +126,6 @@ impl Server {
     }
 
     async fn start(program: &Path, folder: &Path, tls: bool) -> Result<Server, String> {
-        let io_error = |what: &str, error: std::io::Error| format!("{what}: {error}");
         if folder.exists() {
             std::fs::remove_dir_all(folder).map_err(at_path(folder))?;
         }
@@ -137,44 +133,29 @@ impl Server {
         let certificates = tls.then(|| Certificates::issue(&folder.join("tls"))).transpose()?;
         let scheme = if tls { "https" } else { "http" };
         let peer_url = format!("{scheme}://{PEER_ADDRESS}");
-        let port = || unused_port().map_err(|error| io_error("no port", error));
-        let (client, peer) = (port()?, port()?);
-        let log = folder.join("log");
-        let file = std::fs::File::create(&log).map_err(|error| io_error("its log", error))?;
-        let errors = file.try_clone().map_err(|error| io_error("its log", error))?;
-        let mut child = end_with_this(&mut Command::new(program), Signal::KILL)
-            .env_clear()
-            // detcd would end an alarm after five seconds, between two slow calls. etcd ignores the variable.
-            .env("ETCD_AUTO_DISARM_NOSPACE", "false")
-            .arg("--name=default")
-            .arg(format!("--data-dir={}", folder.join("data").display()))
-            .arg(format!("--listen-client-urls={scheme}://127.0.0.1:{client}"))
-            .arg(format!("--advertise-client-urls={scheme}://{CLIENT_ADDRESS}"))
-            .arg(format!("--listen-peer-urls={scheme}://127.0.0.1:{peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .arg(format!("--initial-cluster=default={peer_url}"))
-            .args(certificates.iter().flat_map(Certificates::flags))
-            // At the default cost a login takes 70 ms.
-            .arg("--bcrypt-cost=4")
-            .stdin(Stdio::null())
-            .stdout(file)
-            .stderr(errors)
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(at_path(program))?;
+        let mut member = detcd_test_cluster::Server::on_loopback(program, folder, "default", scheme)?;
+        member.set("data-dir", &folder.join("data").to_string_lossy());
+        member.set("advertise-client-urls", &format!("{scheme}://{CLIENT_ADDRESS}"));
+        member.set("initial-advertise-peer-urls", &peer_url);
+        member.set("initial-cluster", &format!("default={peer_url}"));
+        // At the default cost a login takes 70 ms.
+        member.flag("--bcrypt-cost=4");
+        member.args.extend(certificates.iter().flat_map(Certificates::flags));
+        // detcd would disarm an alarm after five seconds, between two slow calls. etcd ignores the variable.
+        member.env.push(("ETCD_AUTO_DISARM_NOSPACE".into(), "false".into()));
+        (member.log, member.clears_env, member.is_detached) = (folder.join("log"), true, true);
+        member.start()?;
         let address =
-            Address::new(format!("127.0.0.1:{client}"), certificates.map(|certificates| certificates.client));
+            Address::new(member.client.clone(), certificates.map(|certificates| certificates.client));
         let begin = Instant::now();
         loop {
-            if let Some(status) = child.try_wait().map_err(|error| io_error("the member", error))? {
-                return Err(format!("{} ended with {status}:\n{}", program.display(), log_tail(&log)));
-            }
+            member.check_running()?;
             if is_ready(&address).await {
                 let connection = Connection::connect(&address).await?;
-                return Ok(Server { address, connection, child: Some(child), log: Some(log) });
+                return Ok(Server { address, connection, member: Some(member) });
             }
             if begin.elapsed() > START_TIMEOUT {
-                return Err(format!("{} does not serve:\n{}", program.display(), log_tail(&log)));
+                return Err(member.failure("does not serve"));
             }
             tokio::time::sleep(READY_POLL).await;
         }
@@ -182,16 +163,9 @@ impl Server {
 
     /// The exit status and the end of the log, if the process was started here and has ended.
     pub fn exit_report(&mut self) -> Option<String> {
-        let status = self.child.as_mut()?.try_wait().ok()??;
-        Some(format!("the server ended with {status}:\n{}", log_tail(self.log.as_ref()?)))
-    }
-
-    /// Ends the process if it was started here.
-    pub async fn close(mut self) -> Result<(), String> {
-        if let Some(child) = &mut self.child {
-            child.kill().await.map_err(|error| format!("cannot end the server: {error}"))?;
-        }
-        Ok(())
+        let member = self.member.as_mut()?;
+        let status = member.exit_status()?;
+        Some(format!("the server ended with {status}:\n{}", log_tail(&member.log)))
     }
 }
 
@@ -212,14 +186,6 @@ async fn is_ready(address: &Address) -> bool {
     let answer = tokio::time::timeout(Duration::from_secs(1), http_get(address, "/version")).await;
     answer
         .is_ok_and(|answer| answer.is_ok_and(|text| text.contains("200 OK") && !text.contains("not_decided")))
-}
-
-/// The last lines of a member's log.
-pub fn log_tail(log: &Path) -> String {
-    let text = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(12)..].join("\n")
 }
 
 /// The default folder for data of servers that live for one run: in memory where possible, since a real etcd syncs its

@@ -1,6 +1,6 @@
-use std::path::PathBuf;
 use std::sync::Arc;
 
+use detcd_test_cluster::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
@@ -12,23 +12,9 @@ use super::address::{Address, ClientFiles};
 use super::certificates::Certificates;
 use super::http_get;
 
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Folder {
-        Folder(std::env::temp_dir().join(format!("jepsen-like-{name}-{}", std::process::id())))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        std::fs::remove_dir_all(&self.0).ok();
-    }
-}
-
 /// A server that demands a client certificate and answers with the protocol of the connection.
-async fn serve(folder: &Folder) -> String {
-    let certificate = |name| CertificateDer::from_pem_file(folder.0.join(name)).unwrap();
+async fn serve(folder: &TempDir) -> String {
+    let certificate = |name| CertificateDer::from_pem_file(folder.path().join(name)).unwrap();
     let provider = Arc::new(default_provider());
     let mut authorities = RootCertStore::empty();
     authorities.add(certificate("ca.pem")).unwrap();
@@ -39,7 +25,7 @@ async fn serve(folder: &Folder) -> String {
         .with_client_cert_verifier(verifier.build().unwrap())
         .with_single_cert(
             vec![certificate("member.pem")],
-            PrivateKeyDer::from_pem_file(folder.0.join("member-key.pem")).unwrap(),
+            PrivateKeyDer::from_pem_file(folder.path().join("member-key.pem")).unwrap(),
         )
         .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -61,28 +47,28 @@ async fn serve(folder: &Folder) -> String {
 
 #[tokio::test]
 async fn connections_use_the_certificates_of_a_run() {
-    let folder = Folder::new("certificates");
-    let certificates = Certificates::issue(&folder.0).unwrap();
+    let folder = TempDir::new("certificates");
+    let certificates = Certificates::issue(folder.path()).unwrap();
     let server = serve(&folder).await;
     let address = Address::new(&server, Some(certificates.client));
     assert_eq!(address.url(), format!("https://{server}"));
     assert_eq!(http_get(&address, "/version").await.unwrap(), "http/1.1");
 
-    let files = ClientFiles { cacert: Some(folder.0.join("ca.pem")), ..ClientFiles::default() };
+    let files = ClientFiles { cacert: Some(folder.path().join("ca.pem")), ..ClientFiles::default() };
     let anonymous = Address::new(&server, Some(files.open().unwrap()));
     http_get(&anonymous, "/version").await.unwrap_err();
 
-    let other = Folder::new("other-certificates");
-    let stranger = Address::new(&server, Some(Certificates::issue(&other.0).unwrap().client));
+    let other = TempDir::new("other-certificates");
+    let stranger = Address::new(&server, Some(Certificates::issue(other.path()).unwrap().client));
     let refused = http_get(&stranger, "/version").await.unwrap_err().to_string();
     assert!(refused.contains("invalid peer certificate"), "{refused}");
 }
 
 #[test]
 fn errors_name_the_file() {
-    let folder = Folder::new("wrong-certificates");
-    Certificates::issue(&folder.0).unwrap();
-    let file = |name| Some(folder.0.join(name));
+    let folder = TempDir::new("wrong-certificates");
+    Certificates::issue(folder.path()).unwrap();
+    let file = |name| Some(folder.path().join(name));
     for (cacert, cert, key, why) in [
         ("absent.pem", "client.pem", "client-key.pem", "absent.pem: No such file"),
         ("ca.pem", "client-key.pem", "client-key.pem", "client-key.pem: no certificate in PEM"),

@@ -1,16 +1,13 @@
 //! A cluster of member processes, each behind proxies for clients and peers.
 
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use detcd_loadgen::unused_port;
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use detcd_test_cluster::{Server, Signal, unused_port};
 
 use super::links::{Links, Proxy};
 use crate::etcd::{Address, Certificates, log_tail};
-use crate::processes::end_with_this;
 use crate::util::at_path;
 
 /// A member that does not stop within this time is killed.
@@ -71,7 +68,7 @@ struct InitialCluster {
 enum State {
     /// `port` is the member's own client port, behind the proxy.
     Up {
-        child: Child,
+        server: Server,
         port: u16,
     },
     Down,
@@ -207,59 +204,46 @@ impl Cluster {
     fn spawn(&mut self, member: usize, environment: &[(&str, String)]) -> Result<(), String> {
         let port = || unused_port().map_err(|error| format!("no port: {error}"));
         let (client, peer) = (port()?, port()?);
-        let path = self.log(member);
-        let log = std::fs::File::options().create(true).append(true).open(&path);
-        let log = log.map_err(at_path(&path))?;
-        let errors = log.try_clone().map_err(at_path(&path))?;
         let slot = &self.slots[member];
-        let mut command = Command::new(&self.program);
-        // Members inherit the environment, but no settings of etcd.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ETCD_")) {
-            command.env_remove(name);
-        }
-        let state = if slot.initial_cluster.is_new { "new" } else { "existing" };
-        command
-            .envs(environment.iter().map(|(name, value)| (name, value)))
-            .arg(format!("--name={}", self.name(member)))
-            .arg(format!("--data-dir={}", self.data(member).display()))
-            .arg(format!("--listen-client-urls={}", self.url(client)))
-            .arg(format!("--advertise-client-urls={}", self.url(slot.advertised.unwrap_or(slot.client.port))))
-            .arg(format!("--listen-peer-urls={}", self.url(peer)))
-            .arg(format!("--initial-advertise-peer-urls={}", self.peer_url(member)))
-            .arg(format!("--initial-cluster={}", slot.initial_cluster.cluster))
-            .arg(format!("--initial-cluster-state={state}"))
-            .args(self.certificates.iter().flat_map(Certificates::flags))
-            .args(self.records.then(|| format!("--record={}", self.recording(member).display())))
-            // Low enough for a few snapshots in a run of a minute.
-            .arg("--snapshot-count=2000")
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            // An interrupt at the terminal must not reach the members: this program stops them itself.
-            .process_group(0)
-            .kill_on_drop(true);
-        let child = end_with_this(&mut command, Signal::KILL).spawn().map_err(at_path(&self.program))?;
-        self.links.process(member, child.id().unwrap_or(0));
+        let mut server = Server::member(
+            &self.program,
+            &self.folder,
+            &self.name(member),
+            &self.url(client),
+            &self.url(peer),
+        );
+        server.set("data-dir", &self.data(member).to_string_lossy());
+        server.set("advertise-client-urls", &self.url(slot.advertised.unwrap_or(slot.client.port)));
+        server.set("initial-advertise-peer-urls", &self.peer_url(member));
+        server.set("initial-cluster", &slot.initial_cluster.cluster);
+        server.set("initial-cluster-state", if slot.initial_cluster.is_new { "new" } else { "existing" });
+        server.args.extend(self.certificates.iter().flat_map(Certificates::flags));
+        server.args.extend(self.records.then(|| format!("--record={}", self.recording(member).display())));
+        // Low enough for a few snapshots in a run of a minute.
+        server.flag("--snapshot-count=2000");
+        server.env.extend(environment.iter().map(|(name, value)| (name.to_string(), value.clone())));
+        server.is_detached = true;
+        server.start()?;
+        self.links.process(member, server.pid().unwrap_or(0));
         let slot = &mut self.slots[member];
         slot.client.forward_to(client);
         slot.peer.forward_to(peer);
-        slot.state = State::Up { child, port: client };
+        slot.state = State::Up { server, port: client };
         Ok(())
     }
 
     /// The exit status of a member that has ended by itself.
     pub fn ended(&mut self, member: usize) -> Option<ExitStatus> {
         match &mut self.slots[member].state {
-            State::Up { child, .. } => child.try_wait().ok().flatten(),
+            State::Up { server, .. } => server.exit_status(),
             State::Down => None,
         }
     }
 
     /// Sends SIGKILL.
     pub async fn kill(&mut self, member: usize) -> Result<(), String> {
-        if let State::Up { child, .. } = &mut self.slots[member].state {
-            child.kill().await.map_err(|error| format!("{} cannot be killed: {error}", self.name(member)))?;
-        }
+        self.signal(member, Signal::KILL)?;
+        self.wait_exit(member).await;
         self.slots[member].state = State::Down;
         self.links.process(member, 0);
         Ok(())
@@ -268,31 +252,31 @@ impl Cluster {
     /// Sends SIGTERM and waits until the member has ended.
     pub async fn stop(&mut self, member: usize) -> Result<(), String> {
         self.signal(member, Signal::TERM)?;
-        if let State::Up { child, .. } = &mut self.slots[member].state {
-            // After the timeout the member is killed below, as service managers do.
-            tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.ok();
-        }
+        // After the timeout the member is killed, as service managers do.
+        self.wait_exit(member).await;
         self.kill(member).await
     }
 
-    pub fn pause(&self, member: usize) -> Result<(), String> {
+    /// Polls, because the proxies of the other members share this thread.
+    async fn wait_exit(&mut self, member: usize) {
+        let State::Up { server, .. } = &mut self.slots[member].state else { return };
+        let start = Instant::now();
+        while server.exit_status().is_none() && start.elapsed() < STOP_TIMEOUT {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
+    pub fn pause(&mut self, member: usize) -> Result<(), String> {
         self.signal(member, Signal::STOP)
     }
 
-    pub fn resume(&self, member: usize) -> Result<(), String> {
+    pub fn resume(&mut self, member: usize) -> Result<(), String> {
         self.signal(member, Signal::CONT)
     }
 
-    fn signal(&self, member: usize, signal: Signal) -> Result<(), String> {
-        let State::Up { child, .. } = &self.slots[member].state else { return Ok(()) };
-        // A member that has ended by itself is reported by `ended`.
-        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        match pid.map(|pid| kill_process(pid, signal)) {
-            Some(Err(error)) if error != rustix::io::Errno::SRCH => {
-                Err(format!("cannot signal {}: {error}", self.name(member)))
-            }
-            _ => Ok(()),
-        }
+    fn signal(&mut self, member: usize, signal: Signal) -> Result<(), String> {
+        let State::Up { server, .. } = &mut self.slots[member].state else { return Ok(()) };
+        server.signal(signal)
     }
 
     /// Makes room for a new, empty member. The old one must be down; its data is deleted.

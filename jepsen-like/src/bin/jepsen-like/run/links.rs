@@ -14,7 +14,6 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::processes::Socket;
 use crate::rng::Rng;
 use crate::util::Locked as _;
 
@@ -229,7 +228,7 @@ impl Direction {
 
 /// The member whose process has made this connection.
 fn owner(caller: &TcpStream, processes: &[AtomicU32]) -> Option<usize> {
-    let socket = Socket::find(caller.peer_addr().ok()?, caller.local_addr().ok()?)?;
+    let socket = detcd_platform::LocalSocket::find(caller.peer_addr().ok()?, caller.local_addr().ok()?)?;
     processes.iter().position(|process| socket.is_open_in(process.load(Ordering::Relaxed)))
 }
 

@@ -8,8 +8,6 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
-use crate::processes::end_with_this;
-
 /// An interrupted command may take this long to end.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,7 +28,7 @@ pub async fn run(
         .envs([("ETCD_ENDPOINTS", endpoints), ("ETCDCTL_ENDPOINTS", endpoints)])
         .env("JEPSEN_LIKE_SEED", seed.to_string())
         .kill_on_drop(true);
-    end_with_this(&mut command, Signal::TERM);
+    detcd_platform::signal_on_parent_death(command.as_std_mut(), Signal::TERM);
     if has_group {
         command.process_group(0);
     }

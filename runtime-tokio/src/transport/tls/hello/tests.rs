@@ -1,15 +1,13 @@
 use super::*;
-use crate::{
-    testing::Folder,
-    transport::{
-        socket::Stream,
-        tls::{
-            CLIENT, Security, Settings, Tls, Versions, self_signed,
-            verify::{Allowed, Verifier},
-        },
+use crate::transport::{
+    socket::Stream,
+    tls::{
+        CLIENT, Security, Settings, Tls, Versions, self_signed,
+        verify::{Allowed, Verifier},
     },
 };
 use detcd_go_x509::Purpose;
+use detcd_test_cluster::TempDir;
 use rustls::{ClientConfig, crypto::aws_lc_rs::default_provider, pki_types::ServerName};
 use std::sync::Arc;
 use tokio::{
@@ -32,7 +30,7 @@ fn renamed(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 #[tokio::test]
 async fn a_server_name_that_is_no_host_name_is_ignored() {
-    let folder = Folder::new("hello");
+    let folder = TempDir::new("hello");
     // The sent name must not be in the certificate: the test would replace it there, too.
     let files = self_signed(folder.path(), &["localhost".to_string()], 1).unwrap();
     let settings = Settings {

@@ -100,11 +100,6 @@ impl<'r> ServerPair<'r> {
         text + &step.caller.to_string()
     }
 
-    pub async fn close(self) -> Result<(), String> {
-        let [a, b] = self.sides;
-        a.server.close().await.and(b.server.close().await)
-    }
-
     /// The request with its revisions resolved, as a message if the schema has one for this path.
     fn resolved(&self, path: &str, request: &Bytes) -> (Option<DynamicMessage>, Bytes) {
         let kind = self.schema.method(path).map(|method| method.input());

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use detcd_client_lints::record::shown;
 use detcd_h2_authority::{LenientAuthority, PREFACE};
+use detcd_platform::LocalSocket;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Response, Uri, request};
 use hyper::body::Incoming;
@@ -33,7 +34,7 @@ use self::watch::Watches;
 use super::faults::Fault;
 use super::session::Session;
 use crate::etcd::path;
-use crate::processes::{self, Socket};
+use crate::processes;
 use crate::run::links::listen;
 
 const STREAM_WINDOW: u32 = 1 << 24;
@@ -119,7 +120,8 @@ async fn serve(session: Arc<Session>, member: usize, mut stream: TcpStream) {
 /// The name of the process that has made a connection. Those of other machines, containers or users count as one.
 async fn process(stream: &TcpStream) -> String {
     let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
-    let find = move || Some(processes::name(ends.and_then(|(from, to)| Socket::find(from, to))?.owner()?));
+    let find =
+        move || Some(processes::name(ends.and_then(|(from, to)| LocalSocket::find(from, to))?.owner()?));
     tokio::task::spawn_blocking(find).await.ok().flatten().unwrap_or_else(|| "an unknown process".to_owned())
 }
 

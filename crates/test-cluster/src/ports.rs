@@ -6,13 +6,13 @@ use std::{
     sync::atomic::{AtomicU16, Ordering::Relaxed},
 };
 
-/// Ports below the ephemeral range, where no outgoing connection can take one before its server listens or restarts.
+/// Ports below the ephemeral range, where no outgoing connection can take a port before its server listens or restarts.
 const PORTS: Range<u16> = 10_000..30_000;
 
-/// Processes that start together have neighbouring numbers, and look for ports this far apart.
+/// Processes that start together have neighbouring IDs, and look for ports this far apart.
 const STRIDE: u16 = 7_919;
 
-/// A loopback port that no program uses, and another one at every call.
+/// A loopback port that no program uses. Each call returns a different port.
 pub fn unused_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let begin = (std::process::id() as u16).wrapping_mul(STRIDE);
@@ -25,6 +25,11 @@ pub fn unused_port() -> Result<u16> {
         let why = format!("all ports from {} to {} are in use", PORTS.start, PORTS.end - 1);
         Error::new(ErrorKind::AddrInUse, why)
     })
+}
+
+/// `127.0.0.1:PORT` with an [`unused_port`].
+pub fn unused_address() -> crate::Result<String> {
+    unused_port().map(|port| format!("127.0.0.1:{port}")).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
