@@ -2,17 +2,18 @@
 use crate::{ClusterId, DiskBudget, Limits, MemberId, MemoryBudget, SeededBugs, Span};
 use alloc::{string::String, vec::Vec};
 
-/// A smaller keyspace saves too little memory for the risk of waiting for the disk.
+/// The default keyspace size from which small values move to disk. A smaller keyspace saves too little memory to
+/// justify the risk of waiting for the disk.
 pub const COLD_FROM_BYTES: u64 = 64 << 20;
 
-/// One member of the cluster as the replicated state knows it.
+/// A cluster member, as recorded in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: MemberId,
-    /// Empty until the member has published itself.
+    /// The member's name; empty until it has published its attributes.
     pub name: String,
     pub peer_urls: Vec<String>,
-    /// Empty until the member has published itself.
+    /// The member's client URLs; empty until it has published its attributes.
     pub client_urls: Vec<String>,
     pub is_learner: bool,
 }
@@ -20,9 +21,9 @@ pub struct Member {
 /// The revisions that automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// All revisions that were current within this time.
+    /// Keep every revision that was current within this period.
     Period(Span),
-    /// This many of the newest revisions, checked this often.
+    /// Keep the newest `kept` revisions, checking at intervals of `every`.
     Revisions { kept: i64, every: Span },
 }
 
@@ -31,19 +32,19 @@ pub struct Config {
     /// This member, with the name and client URLs it will publish through the log.
     pub me: Member,
     pub cluster_id: ClusterId,
-    /// The members of a new cluster; ignored if there is a log. Empty: this member joins an existing cluster and
-    /// learns its members from the leader.
+    /// The initial members of a new cluster; ignored if a WAL exists. If empty, this member joins an existing cluster
+    /// and learns the membership from the leader.
     pub bootstrap: Vec<Member>,
-    /// A leader sends heartbeats this often.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_interval: Span,
-    /// A follower campaigns after one to two of these without a leader.
+    /// A follower campaigns after one to two election timeouts without a leader.
     pub election_timeout: Span,
     pub pre_vote: bool,
     /// The first election does not wait for a whole timeout once several peers are connected.
     pub advance_first_election: bool,
     /// The largest encoded request that is proposed, in bytes.
     pub max_request_bytes: usize,
-    /// The most operations in each list of a transaction.
+    /// The maximum number of operations in each list of a transaction.
     pub max_txn_ops: usize,
     /// Reject membership changes that would put the quorum at risk.
     pub strict_reconfig_check: bool,
@@ -58,62 +59,70 @@ pub struct Config {
     pub auto_disarm: bool,
     /// Compact automatically while leading.
     pub auto_compaction: Option<Retention>,
-    /// A leader notes the remaining time of leases that have longer than this through the log, this often.
+    /// The interval at which the leader replicates the remaining TTL of leases that outlast this interval.
     pub lease_checkpoint_interval: Span,
     /// A checkpoint is due after this many applied entries.
     pub snapshot_count: u64,
-    /// Entries kept before a checkpoint for members that lag; earlier ones need the checkpoint.
+    /// The number of entries before a checkpoint that are retained for lagging members. A member that is further behind
+    /// needs a snapshot.
     pub snapshot_catchup_entries: u64,
-    /// Entries that no member lacks leave the memory while the others take more than this, in bytes.
+    /// Bytes of log entries to keep in memory. Beyond it, fully replicated entries are evicted.
     pub log_memory_bytes: u64,
-    /// A segment of the log is closed at this size, in bytes.
+    /// The size at which a WAL segment is closed, in bytes.
     pub segment_bytes: u64,
-    /// Large requests wait while the next write to the log has this many bytes, so that small ones pass them. At least 1.
+    /// Large requests wait while the next WAL write has this many bytes, so that small requests can overtake them. At
+    /// least 1.
     pub max_write_bytes: u64,
-    /// The most bytes of entries in one message to a peer.
+    /// The maximum size of the entries in one message to a peer, in bytes.
     pub max_message_bytes: usize,
-    /// The most append messages under way to one peer.
+    /// The maximum number of append messages in flight to one peer.
     pub max_inflight_messages: usize,
-    /// A leader takes no more proposals while this many bytes of entries wait for a quorum: a cluster without a
-    /// quorum must not fill its memory.
+    /// A leader rejects proposals while this many bytes of entries are uncommitted, so that losing the quorum cannot
+    /// exhaust its memory.
     pub max_uncommitted_bytes: u64,
-    /// Bytes of entries applied in one turn, about; at least 1. The next turn follows at once with the rest.
+    /// A soft limit on the bytes of entries applied per turn; at least 1. The next turn starts immediately and applies
+    /// the rest.
     pub max_apply_bytes: usize,
-    /// How often an idle watcher that asked for progress gets it; at least 100 ms.
+    /// The interval of progress notifications for idle watchers that requested them; at least 100 ms.
     pub watch_progress_interval: Span,
-    /// Changes examined for slow watchers in one turn, about; at least 1.
+    /// A soft limit on the changes scanned for lagging watchers per turn; at least 1.
     pub watch_slice_changes: usize,
-    /// The most event replies queued for a client that does not read them.
+    /// The maximum number of unread watch responses queued for a client.
     pub watch_replies_max: usize,
-    /// Watch replies are split at this size for watchers that asked for fragments; by default the largest request and
-    /// half a mebibyte.
+    /// The size at which watch responses are split for watchers that set `fragment`. Defaults to `max_request_bytes`
+    /// plus 512 KiB.
     pub watch_fragment_bytes: Option<usize>,
-    /// Compare the state with that of the peers before serving.
+    /// Check for corruption by comparing the state with the peers' before serving clients.
     pub initial_corrupt_check: bool,
     /// While leading, compare the hash of the whole keyspace with the peers this often.
     pub corrupt_check_interval: Option<Span>,
-    /// While leading, compare the hashes of compactions with the peers this often. That costs little.
+    /// The interval at which the leader compares compaction hashes with its peers. This check is cheap.
     pub compact_hash_check_interval: Option<Span>,
-    /// While leading, check this often whether all members have reached the version of a downgrade.
+    /// The interval at which the leader checks whether all members have reached a downgrade's target version.
     pub downgrade_check_interval: Option<Span>,
-    /// Records that a compaction visits before it pauses, in small slices; at least 1. Writes earn further ones.
+    /// The number of records that a compaction scans, in small steps, before it pauses; at least 1. Client writes add
+    /// to this budget.
     pub compaction_batch: usize,
-    /// Time between the beginnings of two such batches.
+    /// The interval between the starts of two compaction batches.
     pub compaction_pause: Span,
-    /// Records that are visited in one turn while values move to a file; at least 1. Writes earn further ones.
+    /// The number of records scanned per turn while values move to a file; at least 1. Client writes add to this
+    /// budget.
     pub relocation_batch: usize,
-    /// Time between two slices of a compaction or relocation while clients write, beside the work that writes earn.
+    /// The pause between two steps of compaction or value relocation while clients are writing. It does not delay the
+    /// work that is done in proportion to their writes.
     pub upkeep_pause: Span,
-    /// From this size of the keyspace on, in bytes, small values leave the heap as large ones do: those of past revisions,
-    /// and current ones once they alone have this size. `None`: they all stay.
+    /// The keyspace size, in bytes, from which small values move from the heap to disk as large values do. Values of
+    /// past revisions move first; current values move once they alone reach this size. With `None`, small values stay
+    /// on the heap.
     pub cold_from_bytes: Option<u64>,
-    /// `None` without a memory limit.
+    /// The memory budget; `None` if there is no memory limit.
     pub memory: Option<MemoryBudget>,
-    /// `None`: the member does not look at its disk, and keeps two checkpoints until a write fails.
+    /// The disk budget. With `None`, the member does not monitor disk space, and keeps two checkpoints until a write
+    /// fails.
     pub disk: Option<DiskBudget>,
-    /// As a learner, serve reads and watches, and notice a silent leader.
+    /// As a learner, serve reads and watches, and detect an unresponsive leader.
     pub learner_reads: bool,
-    /// Applying an entry is reported as slow if it takes longer.
+    /// The duration above which applying an entry is reported as slow.
     pub slow_apply: Span,
     /// Internal limits, which no flag sets.
     pub limits: Limits,
@@ -121,7 +130,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// etcd's defaults, but for `advance_first_election`.
+    /// Uses etcd's defaults, except for `advance_first_election`.
     pub fn new(me: Member, cluster_id: ClusterId, bootstrap: Vec<Member>) -> Config {
         Config {
             me,
@@ -130,7 +139,7 @@ impl Config {
             heartbeat_interval: Span::millis(100),
             election_timeout: Span::millis(1000),
             pre_vote: true,
-            // Seeds of simulated applications must keep their elections.
+            // Disabled so that the seeds of simulated applications keep producing the same elections.
             advance_first_election: false,
             max_request_bytes: 1_572_864,
             max_txn_ops: 128,
@@ -173,12 +182,12 @@ impl Config {
         }
     }
 
-    /// Whether a keyspace or image of this size has its small values in files.
+    /// Whether a keyspace or checkpoint of this size keeps its small values on disk.
     pub fn has_small_values_cold(&self, bytes: u64) -> bool {
         self.cold_from_bytes.is_some_and(|from| bytes >= from)
     }
 
-    /// The time after which a request that was not answered fails, as in etcd.
+    /// The time after which a pending request times out, computed as in etcd.
     pub fn request_timeout(&self) -> Span {
         Span::secs(5) + self.election_timeout.times(2)
     }

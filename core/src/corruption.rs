@@ -1,21 +1,21 @@
-//! Decides which members are corrupt from the hashes of their states. The driver asks the peers for them
+//! Identifies corrupt members by comparing state hashes. The driver fetches the hashes from the peers
 //! (`driver/corruption`).
 use crate::MemberId;
 use alloc::{collections::BTreeMap, vec::Vec};
 
-/// The state of a peer, compared with that of the member that asked.
+/// A peer's state, compared with the local member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// No answer, or none that can be compared.
+    /// The peer did not respond, or its response is not comparable.
     Silence,
     Same,
-    /// Another state, with this hash.
+    /// The peer has a different state, with this hash.
     Other(u32),
-    /// A state with this hash that lacks changes, although all committed entries are applied.
+    /// The peer's state, with this hash, lacks changes although the peer has applied all committed entries.
     Fewer(u32),
-    /// A state without the data of the snapshot that the cluster was restored from.
+    /// The peer lacks the data of the snapshot that the cluster was restored from.
     Nothing,
-    /// A state with that data, which the member that asked lacks.
+    /// The peer has the restored snapshot's data, and the local member lacks it.
     All,
 }
 
@@ -23,30 +23,30 @@ pub enum PeerState {
 pub enum Finding {
     /// All members have the same state.
     Equal,
-    /// No member is known to differ, and not all have answered.
+    /// No mismatch was found, but not all peers have responded.
     Open,
-    /// These members differ from a quorum; ascending.
+    /// The members whose state differs from the quorum's, sorted by id.
     Differ(Vec<MemberId>),
-    /// Members differ, and no state has a quorum.
+    /// The members' states differ, and no quorum agrees on a state.
     Split,
-    /// Members differ, and one that has not answered could make a quorum.
+    /// The members' states differ, and a peer that has not responded could still complete a quorum.
     Unsure,
 }
 
-/// Whether a member at revision `theirs` lacks the snapshot that the cluster was restored from. `revision` and
-/// `applied` are those of the member that asks.
+/// Whether a peer at `peer_revision` lacks the snapshot that the cluster was restored from. `revision` and `applied`
+/// are the local member's.
 ///
-/// An entry makes one revision at most. So if there are more revisions than entries, the cluster was restored, and
-/// every member with its data has a revision beyond the difference. A member at revision 1 may only be waiting for
-/// the data, unless it `is_settled`: it has applied all committed entries.
+/// An entry creates at most one revision. So if there are more revisions than entries, the cluster was restored, and
+/// every member with the restored data has a revision beyond the difference. A peer at revision 1 may just be waiting
+/// for the data, unless it `is_caught_up`: it has applied all committed entries.
 pub fn holds_nothing(theirs: i64, is_settled: bool, revision: i64, applied: u64) -> bool {
     let first = revision.saturating_sub(i64::try_from(applied).unwrap_or(i64::MAX));
     (theirs > 1 && theirs < first) || (theirs <= 1 && is_settled && revision > 1)
 }
 
-/// Compares the answers that `me` got. A quorum is one of all members: of three, two name the third, even if that is
-/// the one that asked. Members without the restored data do not count, however many they are. Where no state has a
-/// quorum, the members that lack changes are named.
+/// Finds the corrupt members from the peers' responses. The quorum is counted over all members, so two of three outvote
+/// the third, even if that is `me`. Members without the restored data have no vote, even as a majority. If no state has
+/// a quorum, the members that lack changes are reported.
 pub fn find_corrupt(me: MemberId, states: &[(MemberId, PeerState)]) -> Finding {
     if states.iter().any(|(_, state)| *state == PeerState::All) {
         let like_me =
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(said(&[Same, Silence, Same, Other(6)]), differ(&[5]));
     }
 
-    /// A restored cluster whose other members joined without its data: they agree, and are wrong.
+    /// Members that joined a restored cluster without its data agree with each other, but are still corrupt.
     #[test]
     fn members_without_the_restored_data_are_named_even_if_they_are_many() {
         assert_eq!(said(&[Nothing]), differ(&[2]));

@@ -1,6 +1,6 @@
-//! CRC-32C (Castagnoli), the checksum of etcd's log records, files and hashes.
+//! CRC-32C (Castagnoli), which etcd uses for WAL records, files and hashes.
 
-/// Continues the checksum `sum` over `data`; 0 begins one.
+/// Extends the running checksum `crc` over `data`. Pass 0 to start a new checksum.
 #[cfg(not(target_os = "none"))]
 pub fn chain(sum: u32, data: &[u8]) -> u32 {
     crc32c::crc32c_append(sum, data)
@@ -19,17 +19,17 @@ pub fn of(data: &[u8]) -> u32 {
     chain(0, data)
 }
 
-/// The checksum of two parts in a row, from that of each. `len`: the length of the second.
+/// The checksum of two concatenated buffers, computed from their checksums. `len` is the second buffer's length.
 pub fn joined(first: u32, second: u32, len: u32) -> u32 {
     let digits = len.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit != 0);
     digits.fold(first, |sum, (digit, shifts)| product(sum, shifts[usize::from(digit)])) ^ second
 }
 
-/// Polynomials are reflected: the highest bit stands for 1.
+/// The polynomial 1. Polynomials are bit-reflected, so the highest bit is the constant term.
 const ONE: u32 = 1 << 31;
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// At `[place][digit]`: the factor that moves a checksum over `digit * 256^place` bytes.
+/// `SHIFT_FACTORS[place][digit]` is the factor that advances a checksum over `digit * 256^place` bytes.
 static SHIFTS: [[u32; 256]; 4] = {
     let mut shifts = [[ONE; 256]; 4];
     let (mut unit, mut place) = (ONE >> 8, 0);
@@ -45,7 +45,7 @@ static SHIFTS: [[u32; 256]; 4] = {
     shifts
 };
 
-/// The product of two polynomials, modulo that of CRC-32C.
+/// Multiplies two polynomials modulo the CRC-32C polynomial.
 const fn product(mut a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     while a != 0 {

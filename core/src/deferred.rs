@@ -1,7 +1,7 @@
-//! The reads of a write: previous pairs, and ranges in a transaction.
+//! Deferred reads of a write request: `prev_kv` results, and ranges in a transaction.
 //!
-//! They can cover the whole keyspace or wait for the disk, so apply only captures what they read. The member that responds
-//! evaluates them afterwards, off the consensus thread. Other members skip them.
+//! These reads can cover the whole keyspace or block on the disk, so apply only captures their inputs. The responding
+//! member evaluates them afterwards, off the consensus thread. Other members skip them.
 use crate::{
     Reply,
     query::range_in,
@@ -13,14 +13,14 @@ use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnResponse, respon
 
 #[derive(Clone, Debug)]
 pub enum Read {
-    /// A single pair. Capturing a keyspace instead would make the next write copy a path of each tree.
+    /// A single key-value pair. Capturing the keyspace instead would force the next write to copy a path in each tree.
     Pair(Record),
-    /// An interval, in the keyspace as the operation saw it. Its revision is readable.
+    /// A range request, with the keyspace as the operation saw it. The requested revision is known to be readable.
     Range(Box<(Keyspace, RangeRequest)>),
 }
 
 impl Read {
-    /// Reads in one piece. The response for a [`Read::Pair`] has only the pair.
+    /// Evaluates the read without yielding. For a [`DeferredRead::Pair`], only `kvs` is set in the response.
     pub fn evaluate(&self) -> RangeResponse {
         match self {
             Read::Pair(record) => RangeResponse { kvs: vec![record.to_kv()], ..RangeResponse::default() },
@@ -29,7 +29,7 @@ impl Read {
     }
 }
 
-/// Collects the reads of one entry.
+/// Collects the deferred reads of one log entry.
 #[derive(Clone, Debug)]
 pub struct Reads {
     /// False if no client of this member waits for the response.
@@ -37,7 +37,7 @@ pub struct Reads {
     /// The number of puts, deletes and ranges so far.
     operations: usize,
     reads: Vec<Read>,
-    /// For each read, the number of operations before its own.
+    /// For each read, the index of the operation that it belongs to.
     places: Vec<usize>,
 }
 
@@ -55,14 +55,14 @@ impl Reads {
         self.operations += 1;
     }
 
-    /// `reply` itself if nothing is left to read.
+    /// Wraps `reply` with the deferred reads, or returns it unchanged if there are none.
     pub(crate) fn attach_to(self, reply: Reply) -> Reply {
         let Reads { reads, places, .. } = self;
         if reads.is_empty() { reply } else { Reply::Deferred(Box::new(Deferred { reply, reads, places })) }
     }
 }
 
-/// A response that lacks the results of its reads.
+/// A response whose deferred reads have not been evaluated yet.
 #[derive(Clone, Debug)]
 pub struct Deferred {
     pub reply: Reply,
@@ -77,13 +77,13 @@ impl PartialEq for Deferred {
 }
 
 impl Deferred {
-    /// Evaluates all reads in one piece.
+    /// Evaluates all deferred reads without yielding, and returns the full response.
     pub fn complete(self) -> Reply {
         let results = self.reads.iter().map(Read::evaluate).collect();
         self.complete_with(results)
     }
 
-    /// `results` has the result of each read, in order.
+    /// Completes the response with `results`, which has the result of each deferred read, in order.
     pub fn complete_with(self, results: Vec<RangeResponse>) -> Reply {
         let Deferred { mut reply, places, .. } = self;
         assert_eq!(places.len(), results.len(), "each read has a result");
@@ -99,7 +99,7 @@ impl Deferred {
 }
 
 impl Reply {
-    /// The response with its deferred reads evaluated in one piece.
+    /// Evaluates the response's deferred reads, if any, without yielding.
     pub fn complete(self) -> Reply {
         match self {
             Reply::Deferred(deferred) => deferred.complete(),
@@ -114,7 +114,7 @@ struct Results<I: Iterator> {
 }
 
 impl<I: Iterator<Item = (usize, RangeResponse)>> Results<I> {
-    /// The result for the next operation, if that has a read.
+    /// Advances to the next operation, and returns the result of its deferred read, if it has one.
     fn next(&mut self) -> Option<RangeResponse> {
         self.operations += 1;
         self.rest.next_if(|(place, _)| *place + 1 == self.operations).map(|(_, result)| result)

@@ -1,5 +1,5 @@
-//! The effects of the core, which the driver carries out: it starts them in the order given, finishes them in any
-//! order, and tells the core the results as inputs.
+//! The core's outputs. The driver starts effects in the given order, may finish them in any order, and reports their
+//! results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
     deferred::Deferred, store::Keyspace, view::StateUpdate, wal::SegmentName,
@@ -10,41 +10,41 @@ use detcd_proto::{etcdserverpb as pb, raftpb};
 
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Append these bytes to this segment of the log (a new one if it is not the open one) and sync. The next is
-    /// emitted after `Input::Persisted { upto }`.
+    /// Append `bytes` to this WAL segment, creating it if it is not the open segment, and fsync. The next `Persist` is
+    /// emitted only after `Input::Persisted { upto }`.
     Persist { segment: SegmentName, upto: u64, bytes: Bytes },
-    /// Write a checkpoint of this state in the background. The next is emitted after `Input::CheckpointDone` or
-    /// `Input::CheckpointFailed`, and once the log has its mark.
+    /// Write a checkpoint of this state in the background. The next `WriteCheckpoint` is emitted only after
+    /// `Input::CheckpointFailed`, or after `Input::CheckpointDone` once the WAL has recorded the checkpoint.
     WriteCheckpoint { view: Box<View>, log_position: Box<LogPosition> },
-    /// Write the hot records of this keyspace to a file that need not survive the process, in the background. One at a
-    /// time; `Input::Spilled` answers.
+    /// Write this keyspace's heap-resident records to a temporary file, in the background. At most one spill is in
+    /// flight; it completes with `Input::Spilled`.
     Spill { keyspace: Box<Keyspace> },
-    /// Remove the checkpoints with lower indexes than `checkpoints_below`, and the log up to `log_upto` except what a
-    /// start behind it needs. Only space is lost if that fails.
+    /// Delete the checkpoints below index `checkpoints_below`, and the WAL up to `log_upto`, except what recovery from
+    /// that index needs. A failure only wastes disk space.
     Forget { checkpoints_below: u64, log_upto: u64 },
-    /// Send a peer the message with the checkpoint that it names, in the background. `Input::CheckpointSent` answers.
+    /// Send a snapshot message and its checkpoint to a peer, in the background. Completes with `Input::CheckpointSent`.
     SendCheckpoint { to: MemberId, message: Box<raftpb::Message> },
-    /// Read the draft and make it a durable checkpoint, in the background. One at a time; `Input::CheckpointStaged`
-    /// answers.
+    /// Load the received snapshot file `draft` and make it a durable checkpoint, in the background. At most one is in
+    /// flight; it completes with `Input::CheckpointStaged`.
     StageCheckpoint { draft: u64, snapshot: Box<raftpb::SnapshotMetadata> },
-    /// Remove a draft that is not needed.
+    /// Delete a received snapshot file that is not needed.
     DropCheckpoint { draft: u64 },
     /// Send a message to a peer. It may be lost.
     Send { to: MemberId, message: Box<raftpb::Message> },
-    /// Add or drop auth tokens. Comes before the state update of the entry.
+    /// Add or invalidate auth tokens. Emitted before the `Publish` of the entry that caused the change.
     Tokens(TokenChange),
-    /// The latest state, for reads and watches. Comes before the replies of the same turn.
+    /// Publish the latest state for reads and watches. Emitted before the replies of the same turn.
     Publish(Arc<StateUpdate>),
     /// The result of the request with this ticket.
     Reply { ticket: Ticket, outcome: Outcome },
-    /// The peers from now on, without this member, and the removed members, with which no connection is kept.
+    /// Replace the set of peers, which excludes this member. No connection is kept to `removed` members.
     Peers { peers: Vec<Member>, removed: Vec<MemberId> },
-    /// This member was removed from the cluster. It is to end after a while: other members may need its vote until
-    /// they know it too.
+    /// This member was removed from the cluster, and should exit after a grace period: peers may need its vote until
+    /// they learn of the removal.
     Expelled,
-    /// The others know that this member was removed, and need its vote no more: it may end at once.
+    /// The peers know that this member was removed and no longer need its vote, so it may exit immediately.
     Released,
-    /// This member cannot go on and must end with this text.
+    /// A fatal error: this member must exit with this message.
     Halt { why: String },
     /// An event for the operator's log.
     Note(Note),
@@ -58,7 +58,7 @@ pub enum Reply {
     Put(pb::PutResponse),
     DeleteRange(pb::DeleteRangeResponse),
     Txn(pb::TxnResponse),
-    /// One of the three above, with reads that the driver has yet to evaluate.
+    /// A put, delete or transaction response with reads that the driver has yet to evaluate.
     Deferred(Box<Deferred>),
     Compaction(pb::CompactionResponse),
     LeaseGrant(pb::LeaseGrantResponse),
@@ -66,7 +66,7 @@ pub enum Reply {
     Alarm(pb::AlarmResponse),
     KeepAlive(pb::LeaseKeepAliveResponse),
     TimeToLive(pb::LeaseTimeToLiveResponse),
-    /// The members after a change of them, ascending by id.
+    /// The members after a membership change, sorted by id.
     Members(Arc<Vec<Member>>),
     AuthEnable(pb::AuthEnableResponse),
     AuthDisable(pb::AuthDisableResponse),
@@ -87,12 +87,12 @@ pub enum Reply {
     RoleRevokePermission(pb::AuthRoleRevokePermissionResponse),
     /// All leases with their deadlines.
     Leases(crate::lease::Ends),
-    /// The latest state is now new enough to answer from.
+    /// The latest published state is now recent enough to serve the linearizable read.
     ReadPoint,
     Done,
 }
 
-/// The caller's buffer; the core only appends to it.
+/// A buffer of effects, owned by the caller. The core only appends to it.
 #[derive(Debug, Default)]
 pub struct Effects(Vec<Effect>);
 

@@ -1,4 +1,5 @@
-//! Errors for clients: one variant per error of etcd, with its gRPC code and exact text. Clients match these texts.
+//! Client-facing errors: one variant per etcd error, with its gRPC code and exact message. Clients match on these
+//! messages.
 mod refusals;
 
 use alloc::{borrow::Cow, boxed::Box};
@@ -30,14 +31,15 @@ macro_rules! errors {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum ClientError {
             $($(#[$doc])* $error,)*
-            /// The error of a request that the Lock and Election services made internally: its text, without its code.
+            /// Wraps the error of an internal request of the Lock or Election service. Keeps its message, but not its
+            /// gRPC code.
             Resent(Box<ClientError>),
-            /// A feature that does not exist.
+            /// The named feature is not implemented.
             NotBuilt(&'static str),
         }
 
         impl ClientError {
-            /// The errors that always have the same text.
+            /// All errors with a constant message.
             pub const FIXED: &[ClientError] = &[$(ClientError::$error),*];
 
             pub fn code(&self) -> Code {
@@ -48,7 +50,8 @@ macro_rules! errors {
                 }
             }
 
-            /// The text of one of [`ClientError::FIXED`], for code that recognizes errors by it. Empty for the others.
+            /// The message of an error in [`ClientError::FIXED`], for code that matches on messages. Empty for other
+            /// errors.
             pub const fn text(&self) -> &'static str {
                 match self {
                     $(ClientError::$error => $text,)*
@@ -121,7 +124,7 @@ errors! {
     ClusterVersionUnavailable: FailedPrecondition, "etcdserver: cluster version not found during downgrade";
     DowngradeInProcess: FailedPrecondition, "etcdserver: cluster has a downgrade job in progress";
     NoInflightDowngrade: FailedPrecondition, "etcdserver: no inflight downgrade job";
-    /// RangeStream supports the order of keys only.
+    /// RangeStream only supports sorting by key.
     StreamSorted: Unimplemented, "RangeStream does not support custom sort orders";
     /// RangeStream supports no revision filters.
     StreamFiltered: Unimplemented, "RangeStream does not support revision filters";
@@ -131,9 +134,9 @@ errors! {
     PasswordTooLong: Unknown, "bcrypt: password length exceeds 72 bytes";
     /// The configured key can verify tokens and not sign them.
     VerifyOnly: Unknown, "auth: token signing attempted with verify-only key";
-    /// The member does not lead, or no longer, and cannot answer for leases.
+    /// The member is not the leader, so it cannot serve lease requests.
     NotPrimary: Unknown, "not a primary lessor";
-    /// The request is in no log and never will be.
+    /// The proposal was not appended to any log, and never will be.
     ProposalDropped: Unknown, "raft proposal dropped";
     TransferTookTooLong: Unknown, "etcdserver: request timed out, leader transfer took too long";
     /// There was no leader before the request timed out.
@@ -148,12 +151,12 @@ errors! {
     NoMemory: ResourceExhausted, "not enough memory for this request within the limit of this member; read or delete fewer keys at a time";
     MemoryBusy: ResourceExhausted, "too many requests in flight for the memory limit of this member (its cgroup's, or --memory-limit-bytes); retry later";
     DiskBusy: ResourceExhausted, "the disk of this member is full until its next checkpoint; retry later";
-    /// Clients resume a watch after this code.
+    /// Uses `Unavailable`, because clients resume a watch after that code.
     Unread: Unavailable, "the client does not read its responses, and the memory limit or the disk of this member needs their room";
 }
 
 impl ClientError {
-    /// The text on the wire.
+    /// The error message sent to the client.
     pub fn message(&self) -> Cow<'static, str> {
         match self {
             ClientError::Resent(inner) => inner.message(),

@@ -1,5 +1,5 @@
-//! The headers of responses. Commands and queries know only the revision ([`query::header`](crate::query)); the member that
-//! answers adds the rest here.
+//! Response headers. Commands and queries set only the revision ([`query::header`](crate::query)); the responding
+//! member adds the other fields here.
 use crate::Config;
 use detcd_proto::etcdserverpb::ResponseHeader;
 

@@ -6,15 +6,15 @@ use alloc::{
 use core::fmt;
 use sha1::{Digest, Sha1};
 
-/// Computed as in etcd; printed as lowercase hex without padding. 0 means "none" on the wire.
+/// A member's id, computed as in etcd and printed as unpadded lowercase hex. 0 means "none" on the wire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
-/// Identifies a cluster, whatever members it has later.
+/// A cluster's id. Membership changes do not affect it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
-/// Identifies a waiting client. The driver makes it, the core only returns it.
+/// Identifies a pending request. The driver allocates it, and the core only echoes it in the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -25,8 +25,8 @@ impl MemberId {
         MemberId::of_text(peer_urls, token.as_bytes())
     }
 
-    /// The id of a member that is added to a cluster: as above, with the seconds since 1970 in decimal instead of the
-    /// token.
+    /// The id of a member added at runtime: like [`MemberId::for_initial_member`], with the decimal Unix time in
+    /// seconds instead of the token.
     pub fn of_added(peer_urls: &[String], unix_secs: u64) -> MemberId {
         MemberId::of_text(peer_urls, unix_secs.to_string().as_bytes())
     }

@@ -1,4 +1,4 @@
-//! The inputs of the core: requests of clients, messages of peers, and the results of effects.
+//! The core's inputs: client requests, peer messages, and the results of effects.
 use crate::{MemberId, Ticket, store::ColdRecords, view::Restored};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use detcd_proto::{etcdserverpb::InternalRaftRequest, raftpb};
@@ -10,17 +10,17 @@ pub enum Input {
         ticket: Ticket,
         request: Box<InternalRaftRequest>,
     },
-    /// A client wants to read linearizably: it is answered once the latest state has everything acknowledged before
-    /// now.
+    /// A linearizable read barrier. The core replies once the latest state includes every write acknowledged before
+    /// this input.
     ReadPoint {
         ticket: Ticket,
     },
-    /// Renews a lease. Only a leader can.
+    /// Renews a lease. Only the leader can serve this request.
     KeepAlive {
         ticket: Ticket,
         lease: i64,
     },
-    /// Asks for a lease's remaining time. Only a leader knows it.
+    /// Requests a lease's remaining TTL, which only the leader knows.
     TimeToLive {
         ticket: Ticket,
         lease: i64,
@@ -30,21 +30,21 @@ pub enum Input {
     Leases {
         ticket: Ticket,
     },
-    /// A request of the operator or of the process itself.
+    /// An administrative request from the operator or from the process itself.
     Admin {
         ticket: Ticket,
         order: Order,
     },
-    /// A message of a peer.
+    /// A Raft message from a peer.
     Receive {
         from: MemberId,
         message: Box<raftpb::Message>,
     },
-    /// A connection to this peer was made.
+    /// A connection to this peer was established.
     Linked {
         peer: MemberId,
     },
-    /// The last connection to this peer broke; messages under way may be lost.
+    /// The last connection to this peer broke; messages in flight may be lost.
     Lost {
         peer: MemberId,
     },
@@ -52,52 +52,53 @@ pub enum Input {
     Expelled {
         by: MemberId,
     },
-    /// Everything up to and including this write survives power loss.
+    /// All WAL writes up to and including `upto` are durable.
     Persisted {
         upto: u64,
     },
-    /// The disk has no space for the write under way. The write waits, and nothing of it is on the disk.
+    /// The disk has no space for the WAL write in flight. The write waits, and no part of it is on disk.
     DiskFull,
-    /// The answer to `Effect::WriteCheckpoint`: the checkpoint survives power loss, under the name by which a start
-    /// finds it. `bytes`: its size. `cold`: records with their values in the file, or `None` if it cannot be mapped.
+    /// `Effect::WriteCheckpoint` succeeded: the checkpoint is durable under its final name. `bytes` is its size. `cold`
+    /// has the records whose values point into the file, or is `None` if mmap failed.
     CheckpointDone {
         index: u64,
         bytes: u64,
         cold: Option<ColdRecords>,
     },
-    /// The answer to `Effect::WriteCheckpoint`: writing failed, and nothing of the checkpoint is left.
+    /// `Effect::WriteCheckpoint` failed, and left no files behind.
     CheckpointFailed {
         index: u64,
     },
-    /// The answer to `Effect::Spill`: records with their values in the file, or `None` if writing or mapping failed.
+    /// The result of `Effect::Spill`: the records whose values point into the file, or `None` if the write or mmap
+    /// failed.
     Spilled {
         cold: Option<ColdRecords>,
     },
-    /// The process has come close to its memory limit, or is no longer.
+    /// The process has come close to its memory limit, or has recovered from that.
     MemoryTight {
         is_tight: bool,
     },
-    /// The answer to `Effect::SendCheckpoint`.
+    /// The result of `Effect::SendCheckpoint`.
     CheckpointSent {
         to: MemberId,
         index: u64,
         shipment: Shipment,
     },
-    /// A leader's checkpoint has arrived completely, as a draft: a file that is not a checkpoint of this member's
-    /// yet. The core answers with `Effect::StageCheckpoint` or `Effect::DropCheckpoint`.
+    /// The leader's snapshot has been fully received into the temporary file `draft`. The core responds with
+    /// `Effect::StageCheckpoint` or `Effect::DropCheckpoint`.
     CheckpointArrived {
         from: MemberId,
         message: Box<raftpb::Message>,
         draft: u64,
     },
-    /// The answer to `Effect::StageCheckpoint`: the draft is a durable checkpoint now, with these contents. `None`:
-    /// it was unusable and is removed.
+    /// The result of `Effect::StageCheckpoint`: the received file is now a durable checkpoint with these contents. With
+    /// `None`, it was unusable and has been deleted.
     CheckpointStaged {
         draft: u64,
         restored: Option<Box<Restored>>,
     },
-    /// Like `CheckpointStaged`, for a state that does not fit into memory beside the present one. The member marks the
-    /// checkpoint and halts; its next start loads it.
+    /// Like `CheckpointStaged`, but the new state does not fit in memory alongside the current state. The member
+    /// records the checkpoint in the WAL and exits; it loads the checkpoint on restart.
     CheckpointTooLarge {
         draft: u64,
         revision: i64,
@@ -107,38 +108,38 @@ pub enum Input {
     Pressure(Pressure),
 }
 
-/// The decisions of the driver's governor, which follow from the memory and the disk. The first three hold until the next
-/// input of this kind; the others are for this turn.
+/// The decisions of the driver's governor in response to memory and disk usage. The first three fields hold until the
+/// next `Input::Pressure`; the remaining fields apply to this turn only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// This member does not clear a NOSPACE alarm.
+    /// Memory or disk space is short, so this member must not clear a NOSPACE alarm.
     pub lacks_room: bool,
-    /// No checkpoint may begin: it would fill the disk, and stop the WAL.
+    /// No checkpoint may start, because it would fill the disk and block WAL writes.
     pub lacks_checkpoint_room: bool,
     /// Bytes of applied entries to keep for members that lag. Beyond it, they get a snapshot.
     pub log_bytes: Option<u64>,
     pub raises_alarm: bool,
     pub transfers_leadership: bool,
-    /// Begin a checkpoint, if that is possible.
+    /// Start a checkpoint if possible.
     pub checkpoint: bool,
-    /// Remove the checkpoints before the newest, and their WAL.
+    /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older: bool,
-    /// The next write is the last of its WAL segment.
+    /// Close the current WAL segment after the next write.
     pub cuts_segment: bool,
 }
 
 /// Background work for one turn. A turn without this input does none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// Records that compactions visit.
+    /// The number of records that compaction may scan in this turn.
     pub compaction_visits: usize,
-    /// Records that are visited to move values to a file.
+    /// The number of records to scan in this turn while moving values to a file.
     pub relocation_visits: usize,
-    /// Publish the state after the visits: the last view keeps the old trees beside the new trees.
+    /// Publish a new view after the background work, because the previous view pins the old trees in memory.
     pub publishes_relocation: bool,
-    /// Begin a checkpoint, if that is possible.
+    /// Start a checkpoint if possible.
     pub checkpoint: bool,
-    /// Begin a spill file, if that is possible.
+    /// Start writing a spill file if possible.
     pub spill: bool,
 }
 
@@ -153,14 +154,14 @@ pub enum Shipment {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Transfers the leadership to this member, or to the best suited if `to` is none.
+    /// Transfers leadership to `to`, or to the best-suited member if `to` is `None`.
     TransferLeadership {
         to: Option<MemberId>,
     },
     ChangeMembers(MemberChange),
 }
 
-/// A membership change that a client asks for.
+/// A membership change requested by a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     /// The URLs must have passed [`urls::check`](crate::urls::check).

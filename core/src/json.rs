@@ -1,4 +1,4 @@
-//! JSON as it occurs in etcd's files and log entries: any valid JSON is read, and written as Go writes it.
+//! JSON for etcd's files and log entries. Parses any valid JSON, and encodes exactly as Go does.
 #![deny(clippy::indexing_slicing)]
 use alloc::{string::String, vec::Vec};
 use core::fmt::Write as _;
@@ -36,7 +36,7 @@ impl Value {
         if let Value::Object(fields) = self { Some(fields) } else { None }
     }
 
-    /// The last field of this name.
+    /// Looks up an object's field. If the name repeats, the last field wins.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.as_object()?.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value)
     }
@@ -46,7 +46,7 @@ impl Value {
     }
 }
 
-/// `None` if it is not JSON, or if more follows.
+/// Returns `None` if the input is not JSON or has trailing data.
 pub fn parse(json: &[u8]) -> Option<Value> {
     let mut reader = Reader { rest: json };
     let value = reader.value(0)?;
@@ -65,7 +65,7 @@ pub fn write_strings(items: &[String], out: &mut String) {
     out.push(']');
 }
 
-/// Quoted as Go's encoder does by default, HTML characters included.
+/// Writes a JSON string, escaped as Go's encoder does by default, including HTML characters.
 pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
     for c in text.chars() {
@@ -86,7 +86,7 @@ pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// No file of etcd has deeper nesting.
+/// The maximum nesting depth. None of etcd's files nests deeper.
 const DEPTH_MAX: u32 = 32;
 
 struct Reader<'a> {
@@ -203,7 +203,7 @@ impl Reader<'_> {
     }
 }
 
-/// The character after `\u`; a surrogate pair is one character, and a lone surrogate is replaced, as in Go.
+/// Decodes a `\u` escape. As in Go, a surrogate pair yields one character, and a lone surrogate yields U+FFFD.
 fn unicode(bytes: &[u8]) -> Option<(char, &[u8])> {
     let half = |bytes: &[u8]| {
         let digits = core::str::from_utf8(bytes.get(..4)?).ok()?;

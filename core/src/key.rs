@@ -1,7 +1,7 @@
 //! Key ranges, as etcd encodes them in `key` and `range_end`.
 use bytes::Bytes;
 
-/// Keys are ordered bytewise.
+/// A range of keys in bytewise order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     pub start: Bytes,
@@ -14,12 +14,12 @@ pub enum End {
     Single,
     /// All keys from the start on.
     Open,
-    /// Up to this key, without it; empty if it is not after the start.
+    /// An exclusive end key. The range is empty unless this key is greater than the start.
     Before(Bytes),
 }
 
 impl KeyRange {
-    /// An empty `range_end` is a single key, one zero byte is open-ended.
+    /// An empty `range_end` selects a single key; `\0` selects all keys from `key` on.
     pub fn new(key: Bytes, range_end: Bytes) -> KeyRange {
         let end = match &range_end[..] {
             [] => End::Single,
@@ -49,7 +49,7 @@ impl KeyRange {
         }
     }
 
-    /// The end is at or before the start.
+    /// Whether the range's end is at or before its start.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)
     }

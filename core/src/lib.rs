@@ -1,15 +1,22 @@
 //! The core of detcd: Raft, the replicated state and its storage formats, as a deterministic state machine.
 //!
-//! [`Replica::turn`] takes [`Input`]s and a [`Moment`], and appends [`Effect`]s. The core has no clock, disk, network or
-//! entropy, and no order that depends on an address or a hash: the same inputs at the same moments give the same effects,
-//! byte for byte, on every machine. The driver carries out the effects and reports their results as inputs.
+//! [`Replica::turn`] takes [`Input`]s and a [`Moment`], and appends [`Effect`]s. The core has no clock, disk, network
+//! or entropy, and no order that depends on an address or a hash: the same inputs at the same moments give the same
+//! effects, byte for byte, on every machine. The driver executes the effects and reports their results as inputs.
 //!
-//! The heads of `raft` and `replica` say where to find what: granting a vote, applying an entry, expiring a lease.
+//! The module docs of `raft` and `replica` say where a vote is granted, an entry applied or a lease expired.
 //!
-//! Modules import downwards only: `pacer → replica → {raft, state, wal}` · `state → command → {store, lease}`, `state → auth` ·
-//! `command → query → {view, store}` · `checkpoint → {raft, state, wal, view}` · `watch → view` · `store → tree`. `raft`
-//! does not look inside entries; `store` does not know Raft; `watch` and `query` do not know the replica. `saved` is a
-//! trait of everything that is state.
+//! Modules import downwards only:
+//!
+//! - `pacer → replica → {raft, state, wal}`
+//! - `state → command → {store, lease}`, `state → auth`
+//! - `command → query → {view, store}`
+//! - `checkpoint → {raft, state, wal, view}`
+//! - `watch → view`
+//! - `store → tree`
+//!
+//! `raft` does not look inside entries; `store` does not know Raft; `watch` and `query` do not know the replica.
+//! `saved` has the serialization trait that all state implements.
 //!
 //! This crate is internal to detcd: its API can change in any release.
 #![no_std]

@@ -1,7 +1,7 @@
-//! Internal limits of a member: batches, queues and budgets that no flag sets.
+//! A member's internal limits: sizes of batches, queues and budgets that no flag sets.
 //!
-//! Bugs hide where a batch ends, and a short run never fills a large one. So the simulator draws small limits. A new
-//! limit is one entry here; the simulator draws, saves and prints it without further changes.
+//! Bugs hide at batch boundaries, and a short run never fills a large batch, so the simulator picks small random
+//! limits. A new limit needs only an entry here; the simulator randomizes, saves and prints it automatically.
 use alloc::{format, string::String};
 
 macro_rules! limits {
@@ -29,124 +29,129 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Client inputs that wait for the core; more are rejected. Messages from peers have the same room again, and are lost
-    /// beyond it: those that the others send at once must fit.
+    /// The maximum number of client inputs queued for the core; more are rejected. Peer messages have a separate quota
+    /// of the same size and are dropped beyond it, so it must fit a simultaneous burst from all peers.
     inbox: 1 << 16, at least 4;
-    /// Inputs in one turn of the core.
+    /// The maximum number of inputs per turn of the core.
     inputs_per_turn: 1024, at least 1;
-    /// Requests that wait in one member; more are rejected. Those that were lost on their way to the leader count until
-    /// they time out.
+    /// The maximum number of pending requests per member; more are rejected. Requests lost on their way to the leader
+    /// count until they time out.
     requests_waiting: 1 << 16, at least 4;
-    /// Committed entries that wait to be applied; with more, requests are rejected, as in etcd.
+    /// The maximum number of committed but unapplied entries. Beyond it, requests are rejected, as in etcd.
     apply_gap: 5000, at least 1;
-    /// Membership changes that wait for their outcome; the oldest makes room.
+    /// The maximum number of pending membership changes. Beyond it, the oldest is evicted.
     member_changes_waiting: 256, at least 1;
 
-    /// Expired leases that are revoked at once. The next batch follows after a millisecond for each, as in etcd.
+    /// The number of expired leases revoked per batch. The next batch waits one millisecond per lease, as in etcd.
     lease_revocations: 500, at least 1;
-    /// Leases whose remaining time one log entry notes.
+    /// The maximum number of lease checkpoints per log entry.
     lease_checkpoints: 1000, at least 1;
-    /// A new leader spreads deadlines that lie close together if it has this many leases.
+    /// The lease count from which a new leader spreads out clustered deadlines.
     leases_spread: 1000, at least 1;
 
-    /// Compactions whose hashes are remembered, as in etcd.
+    /// The number of compaction hashes to retain, as in etcd.
     compaction_hashes: 10, at least 1;
-    /// Records that a compaction visits in one turn. That takes about as long as a small batch of puts.
+    /// The number of records that a compaction scans per turn. That takes about as long as a small batch of puts.
     compaction_slice: 32, at least 1;
-    /// Waiting compactions that share one walk over the records.
+    /// The maximum number of queued compactions that share one scan of the records.
     compactions_joined: 1 << 16, at least 1;
-    /// Work behind the writes, for each unit that was written: otherwise many writers would outrun it. More than one, so
-    /// that a backlog shrinks.
+    /// Units of background work done per unit written, so that writers cannot outrun it. Must exceed 1 for a backlog to
+    /// shrink.
     upkeep: 3, at least 2;
-    /// A checkpoint below this size is written after `snapshot_count` entries, however little the log has grown.
+    /// A checkpoint below this size is written after `snapshot_count` entries, however little the WAL has grown.
     checkpoint_small_bytes: 4 << 20, at least 1;
 
-    /// Watch hubs, each with its own task.
+    /// The number of watch hubs, the tasks that turn state updates into watch events.
     watch_hubs: 2, at least 1;
-    /// Requests that wait for one hub; more are rejected.
+    /// The maximum number of requests queued for a watch hub; more are rejected.
     watch_inbox: 1 << 16, at least 4;
-    /// Messages in one turn of a hub.
+    /// The maximum number of messages that a watch hub handles per turn.
     watch_inputs_per_turn: 256, at least 1;
-    /// Slices of the past that a hub reads in one turn.
+    /// The maximum number of catch-up batches that a watch hub reads per turn.
     watch_slices: 32, at least 1;
-    /// Revisions in one slice, as in etcd. One slice is one reply.
+    /// The maximum number of revisions in a watcher's catch-up batch, as in etcd. Each batch is one response.
     watch_slice_revisions: 1000, at least 1;
-    /// A slice ends after the revision with which it has this many bytes.
+    /// The byte limit of a watcher's catch-up batch. A revision is never split.
     watch_slice_bytes: 1 << 20, at least 1;
-    /// A stream takes no more events while its client has this many bytes to read.
+    /// A watch stream accepts no more events while it has this many unread bytes.
     watch_unread_bytes: 4 << 20, at least 1;
-    /// A client's next watch request waits while it has this many replies to requests to read.
+    /// A client's next watch request waits while this many responses to its earlier requests are unread.
     watch_unread_answers: 16, at least 1;
 
-    /// Pairs in the first piece of a streamed range. Later ones have more if they are small.
+    /// The number of key-value pairs in the first chunk of a streamed range. Later chunks have more if the pairs are
+    /// small.
     range_first_pairs: 10, at least 1;
     /// A read on the worker pool yields to other jobs after this many records.
     range_slice_pairs: 1024, at least 1;
     /// A read on the worker pool yields to other jobs after this many bytes.
     range_slice_bytes: 1 << 20, at least 1;
-    /// Changes that are hashed in one step. Each can be as long as the largest request.
+    /// The number of changes hashed per step. Each change can be as large as the largest request.
     hash_step: 16, at least 1;
-    /// Rows that are laid out in one step, for a client's snapshot.
+    /// The number of rows laid out per step while a snapshot is prepared for a client.
     layout_step: 100, at least 1;
-    /// Steps of long work before other tasks run, however short they were.
+    /// Long-running work yields to other tasks after this many steps, however quick the steps were.
     steps: 100, at least 1;
 
-    /// A checkpoint is written in pieces of about this many bytes; no piece is smaller than a page.
+    /// A checkpoint is written in chunks of about this many bytes, and of at least one page.
     checkpoint_piece_bytes: 128 << 10, at least 4096;
-    /// Pieces between two syncs. A sync of the log waits for what the disk has not written yet: with 2 MiB of it, the
-    /// slowest hundredth take ten times as long, with 256 KiB hardly longer.
+    /// The number of checkpoint chunks between two fsyncs. A WAL fsync waits for unflushed data: 2 MiB of it raise the
+    /// p99 latency tenfold, while 256 KiB have hardly any effect.
     checkpoint_pieces_synced: 2, at least 1;
-    /// Pages that follow each other are read together up to this many bytes.
+    /// The maximum size of one read of consecutive checkpoint pages, in bytes.
     checkpoint_read_bytes: 1 << 20, at least 4096;
 
-    /// Snapshots that are sent at the same time; more wait.
+    /// The maximum number of snapshots sent concurrently; further transfers wait.
     snapshots_sent: 2, at least 1;
-    /// A snapshot is sent in pieces of this many bytes. Each costs a message, and half of the time is left to others.
+    /// The chunk size of a snapshot transfer, in bytes. Each chunk costs a message, and the sender leaves half of the
+    /// time to other work.
     snapshot_piece_bytes: 1 << 20, at least 1024;
-    /// Pieces between the disk and the link.
+    /// The number of snapshot chunks buffered between the disk and the network.
     snapshot_pieces_ahead: 2, at least 1;
-    /// Received bytes between two syncs, so that a sync of the log never waits for a whole snapshot.
+    /// Bytes of a received snapshot between two fsyncs, so that a WAL fsync never waits for a whole snapshot.
     snapshot_synced_bytes: 8 << 20, at least 1;
 
-    /// Records that one turn visits while it applies entries. A larger entry is applied over several turns.
+    /// The maximum number of records that apply visits per turn. A larger entry is applied over several turns.
     apply_slice_records: 1024, at least 2;
     /// Records that a read may visit on a serving thread. A larger read runs on the worker pool.
     read_inline_records: 1024, at least 2;
     /// Bytes that a read may visit on a serving thread. A larger read runs on the worker pool.
     read_inline_bytes: 1 << 20, at least 1;
-    /// Cold values whose residency a read checks on a serving thread, with a system call each.
+    /// The maximum number of mmapped values whose page cache residency a read checks on a serving thread. Each check is
+    /// a system call.
     read_residency_checks: 4, at least 1;
-    /// Records from which the memory that a request needs is extrapolated.
+    /// The number of records sampled to estimate a request's memory usage.
     read_cost_samples: 256, at least 1;
-    /// Reads that distrust the page cache after a read has waited for the disk.
+    /// After a page cache miss, this many further reads do not assume that their values are cached.
     reads_after_cache_miss: 256, at least 1;
-    /// Jobs that the worker pool runs at the same time, of the long and of the brief kind each; more wait in order of arrival.
+    /// The maximum number of concurrent jobs in the worker pool, for long and short jobs separately. Further jobs wait
+    /// in FIFO order.
     pool_jobs: 16, at least 1;
-    /// Jobs that wait for the worker pool; more are rejected.
+    /// The maximum number of jobs queued for the worker pool; more are rejected.
     pool_jobs_waiting: 1 << 14, at least 64;
-    /// Changes and watchers that a hub visits in one turn. A larger state update takes several turns, and a response that
-    /// costs more is encoded on a worker thread.
+    /// The maximum number of changes and watchers that a watch hub visits per turn. A larger state update takes several
+    /// turns, and a more expensive response is encoded on a worker thread.
     watch_fan_out_changes: 4096, at least 2;
-    /// State updates that wait for one hub. Beyond it, the hub skips to the newest and its watchers catch up from the view.
+    /// The maximum number of state updates queued for a watch hub. Beyond it, the hub skips to the newest update and
+    /// its watchers catch up from the view.
     watch_updates_waiting: 4096, at least 8;
-    /// Recent slices of the past that a hub keeps for other slow watchers.
+    /// The number of recent catch-up batches that a watch hub caches for other lagging watchers.
     watch_slices_cached: 32, at least 1;
-    /// Renewals of one keep-alive stream that are in flight together.
+    /// The maximum number of lease renewals in flight per keep-alive stream.
     lease_renewals_in_flight: 1 << 14, at least 8;
-    /// Renewals that a follower forwards to the leader in one call.
+    /// The maximum number of lease renewals that a follower forwards to the leader in one batch.
     lease_renewals_forwarded: 4096, at least 8;
-    /// Such calls that are in flight together. While they are, the next batch fills.
+    /// The maximum number of lease renewal batches in flight to the leader. The next batch fills up meanwhile.
     lease_renewal_batches: 4, at least 1;
-    /// Calls with a single renewal that are in flight together, to a leader that takes no batches.
+    /// The maximum number of single lease renewals in flight to a leader that does not support batches.
     lease_renewal_calls: 256, at least 4;
 }
 
-/// One of the [`Limits`], for programs that treat all alike.
+/// Describes one field of [`Limits`], for code that iterates over all limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
     pub name: &'static str,
     pub default: usize,
-    /// The smallest value with which a member serves requests.
+    /// The smallest value of the limit at which a member can still serve requests.
     pub least: usize,
     pub of: fn(&mut Limits) -> &mut usize,
 }
@@ -160,7 +165,7 @@ impl Limits {
             .filter(|(limit, value)| *value != limit.default)
     }
 
-    /// Returns an error that names the first limit below its least value.
+    /// Returns an error that names the first limit below its minimum.
     pub fn check(self) -> Result<(), String> {
         match self.changed().find(|(limit, value)| *value < limit.least) {
             Some((limit, value)) => {

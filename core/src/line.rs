@@ -1,5 +1,5 @@
-//! A line for the operator's log. Its words are known at compile time, and everything else is the value of a field, so no
-//! text from outside can pass for a level, a time or a message.
+//! A structured log line. The message is fixed at compile time and all other data goes into fields, so external input
+//! cannot forge a level, a timestamp or a message.
 use crate::{ClusterId, MemberId};
 use alloc::{
     borrow::Cow,
@@ -18,9 +18,9 @@ pub struct Line {
 pub enum Value {
     Number(i64),
     Switch(bool),
-    /// Usually a single word.
+    /// A string field that is usually a single word, such as an id.
     Word(String),
-    /// Usually several words.
+    /// A free-form string field, such as an error message.
     Text(String),
     List(Vec<String>),
 }
@@ -30,7 +30,7 @@ impl Line {
         Line { message: Cow::Borrowed(message), fields: Vec::new() }
     }
 
-    /// For messages that etcd writes with numbers or IDs in them. Other text belongs into fields.
+    /// For log messages in which etcd embeds numbers or IDs. Any other variable text belongs in fields.
     pub fn formatted(message: fmt::Arguments<'_>) -> Line {
         Line { message: Cow::Owned(message.to_string()), fields: Vec::new() }
     }
@@ -47,7 +47,7 @@ impl Line {
     }
 }
 
-/// For transcripts, which nothing reads back.
+/// Formats the line for simulator transcripts, which are never parsed.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;

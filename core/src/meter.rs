@@ -1,12 +1,12 @@
-//! Counts work where it is done, so that the simulator can charge time for it and check its bounds.
+//! Counts CPU work, so that the simulator can charge time for it and check its bounds.
 //!
-//! The trees count each search, edit and step of an iterator, and a record counts its value when it hands it out. Code
-//! that loops over data it has already collected (sorting, encoding, fan-out) calls [`records`] or [`bytes`] itself.
+//! The trees count each search, edit and iterator step, and a record counts its value's bytes on access. Code that
+//! loops over data it has already collected (sorting, encoding, fan-out) calls [`records`] or [`bytes`] itself.
 //!
-//! Without the feature `meter`, which only the simulator enables, these calls compile to nothing. Nothing in a member
-//! reads the count, so it cannot influence a decision.
+//! Without the `meter` feature, which only the simulator enables, these calls compile to nothing. A member never reads
+//! the count, so it cannot influence a decision.
 
-/// An amount of work.
+/// An amount of CPU work, in records visited and bytes processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
     pub records: u64,
@@ -25,7 +25,7 @@ pub fn bytes(n: usize) {
     count(Work { records: 0, bytes: n as u64 });
 }
 
-/// Runs code whose work does not count: checkers, and whatever only tests or recordings run.
+/// Runs a closure without counting its work. For checkers, and for code that only tests or recordings run.
 #[inline(always)]
 pub fn exempt<T>(run: impl FnOnce() -> T) -> T {
     #[cfg(feature = "meter")]
@@ -62,7 +62,7 @@ mod counter {
             .set(Work { records: records.wrapping_add(work.records), bytes: bytes.wrapping_add(work.bytes) });
     }
 
-    /// Sets the count of this thread, and returns the previous one.
+    /// Sets this thread's work counter, and returns its previous value.
     #[inline]
     pub fn replace(count: Work) -> Work {
         COUNT.replace(count)

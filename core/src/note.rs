@@ -1,4 +1,4 @@
-//! Events for the operator's log, typed. No decision depends on them.
+//! Typed events for the server log. No decision depends on them.
 use crate::{ClientError, ClusterId, Line, Member, MemberId, Retention, Span};
 use alloc::{
     format,
@@ -9,7 +9,7 @@ use core::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// A member started, in a new cluster or from its log.
+    /// The member started, either bootstrapping a new cluster or recovering from its WAL.
     Booted {
         member: MemberId,
         cluster: ClusterId,
@@ -34,11 +34,11 @@ pub enum Note {
         leader: Option<MemberId>,
         term: u64,
     },
-    /// A leader that does not hear a quorum steps down.
+    /// The leader steps down because it has not heard from a quorum.
     QuorumLost {
         term: u64,
     },
-    /// A leader whose disk has not answered for two election timeouts steps down.
+    /// The leader steps down because its disk has stalled for two election timeouts.
     DiskStuck {
         term: u64,
     },
@@ -63,7 +63,7 @@ pub enum Note {
         term: u64,
         commit: u64,
     },
-    /// This member needs the snapshot that the leader sent.
+    /// This member starts applying a snapshot from the leader.
     SnapshotApplying {
         index: u64,
         applied: u64,
@@ -74,17 +74,17 @@ pub enum Note {
         term: u64,
         revision: i64,
     },
-    /// This member's log ends before a committed entry: its disk lost synced data. It does not vote until it has the
+    /// This member's log ends before the commit index: its disk lost fsynced data. It does not vote until it has the
     /// entries again.
     LogTailLost {
         commit: u64,
         last_index: u64,
     },
-    /// The lost entries are in the log again, and durable.
+    /// The entries reported by `LogTailLost` are back in the log, and durable.
     LogTailFound {
         commit: u64,
     },
-    /// A checkpoint of the state is written; `newest` is the index of the one before.
+    /// A checkpoint has started; `newest` is the index of the previous checkpoint.
     CheckpointTaken {
         member: MemberId,
         applied: u64,
@@ -95,7 +95,7 @@ pub enum Note {
     CheckpointSaved {
         index: u64,
     },
-    /// The log in memory no longer has the entries up to this index.
+    /// The in-memory Raft log was compacted up to this index.
     LogCompacted {
         index: u64,
     },
@@ -113,7 +113,8 @@ pub enum Note {
     MemberRemoved(MemberId),
     MemberUpdated(Member),
     MemberPromoted(MemberId),
-    /// This member was removed from the cluster; `by`: the peer that said so, if its own log did not.
+    /// This member was removed from the cluster. `by` is the peer that reported it, or `None` if the member applied the
+    /// removal itself.
     Expelled {
         by: Option<MemberId>,
     },
@@ -131,12 +132,12 @@ pub enum Note {
     LeaseExpired {
         lease: i64,
     },
-    /// The revocation of an expired lease was refused. It is tried again soon.
+    /// The revocation of an expired lease was rejected, and will be retried soon.
     LeaseNotRevoked {
         lease: i64,
         error: ClientError,
     },
-    /// The used space has passed a warning level of the quota. Sizes are in bytes.
+    /// The database size has crossed a warning threshold of the quota. Sizes are in bytes.
     SpaceLow {
         used: i64,
         quota: i64,
@@ -186,7 +187,7 @@ impl Note {
             }
             Note::QuorumLost { term } => Line::new("quorum lost, stepping down").with("term", *term),
             Note::DiskStuck { term } => Line::new("disk stuck, stepping down").with("term", *term),
-            // etcd has the members in the text too.
+            // The member ids go into the message instead of fields, as in etcd's log.
             Note::MembershipChanged { voters, voters_outgoing, learners } => {
                 let list = |name, ids: &[MemberId]| match ids.is_empty() {
                     true => String::new(),
@@ -291,7 +292,7 @@ impl fmt::Display for Note {
     }
 }
 
-/// The line about an automatic compaction, as etcd logs it.
+/// Builds the log line for an automatic compaction, in etcd's format.
 fn compaction([periodic, revisions]: [&'static str; 2], revision: i64, retention: Retention) -> Line {
     match retention {
         Retention::Period(period) => Line::new(periodic)

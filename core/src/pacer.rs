@@ -1,61 +1,64 @@
-//! Decides when background work happens and how much: compaction, relocation of values, checkpoints and spill files.
+//! Schedules and sizes background work: compaction, relocation of values, checkpoints and spill files.
 //!
-//! The pacer stands beside the [`Replica`]. Its decisions are inputs ([`Pace`]), so recordings contain them, and tuning it
-//! changes no replay. No result that a client sees depends on it.
+//! The pacer is outside the [`Replica`]. Its decisions are inputs ([`Pace`]), so recordings contain them, and tuning
+//! the pacer does not affect replays. No client-visible result depends on it.
 //!
-//! A turn can apply a thousand writes, so slices of a fixed size would let a backlog grow with the number of writers. Each
-//! write therefore earns more work than it causes ([`Limits::upkeep`](crate::Limits)). That work is done in the next turn,
-//! after the responses have left. Further slices pause while clients write.
+//! A turn can apply a thousand writes, so fixed-size slices of work would let the backlog grow with the number of
+//! writers. Each write therefore earns credit for more work than it causes ([`Limits::upkeep`](crate::Limits)). The
+//! credit is spent in the next turn, after the responses are sent. Additional slices are throttled while clients write.
 use crate::{
     Config, Moment, Pace, Replica, SeededBug,
     replica::{Backlog, CheckpointBacklog},
     store::Written,
 };
 
-/// A large checkpoint is due when the WAL has grown by its size divided by this, so checkpoints cost in proportion to
-/// client writes. Small checkpoints cost little, and tools wait for them: they follow `snapshot_count` alone.
+/// A large checkpoint is due once the WAL has grown by 1/`WAL_GROWTH_DIVISOR` of the checkpoint's size, which keeps its
+/// cost proportional to client writes. Small checkpoints are cheap and tools wait for them, so they follow
+/// `snapshot_count` alone.
 const LOG_SHARE: u64 = 4;
-/// The same during a burst of writes, with which a checkpoint would compete for the disk and the cores.
+/// Replaces `WAL_GROWTH_DIVISOR` during a write burst, when a checkpoint would compete with the writes for disk and
+/// CPU.
 const BURST_LOG_SHARE: u64 = 2;
-/// During a burst, a WAL of up to this many segments may also reach the checkpoint's whole size. etcd keeps five segments
-/// in any case, so a disk that was sized for etcd has that room.
+/// During a write burst, the WAL may also grow to the checkpoint's full size, up to this many segments. etcd always
+/// keeps five segments, so a disk sized for etcd has that space.
 const BURST_SEGMENTS: u64 = 4;
-/// With this many spill files a checkpoint is due, which replaces them: each takes an mmap.
+/// This many spill files trigger a checkpoint, which replaces them: each file costs an mmap.
 const SPILLS: u32 = 64;
-/// An idle member spills its hot values once they are 1/`SPILL_SHARE` of `Config::cold_from_bytes`.
+/// An idle member spills its heap values to disk once they reach 1/`IDLE_SPILL_DIVISOR` of `Config::cold_from_bytes`.
 const SPILL_SHARE: u64 = 8;
-/// The time between two samples of a burst, in election timeouts.
+/// The interval at which a write burst is sampled, in election timeouts.
 const SAMPLE_TIMEOUTS: u64 = 5;
-/// A burst is over when an amount grows by at most 1/`SLOW` between two samples.
+/// A write burst is over when the bytes written between two samples are at most 1/`BURST_END_DIVISOR` of the backlog.
 const SLOW: u64 = 16;
 
 /// Call [`Pacer::before_turn`] and [`Pacer::after_turn`] around every turn of one replica.
 #[derive(Clone, Debug, Default)]
 pub struct Pacer {
-    /// The decisions for the next turn, without its slice.
+    /// The background work planned for the next turn. `before_turn` adds the timer-driven work.
     next: Pace,
     next_slice: Moment,
-    /// Until then, clients count as writing.
+    /// Clients are considered to be actively writing until this time.
     busy_until: Moment,
-    /// When the next batch of a compaction may begin, and the visits that are left before that.
+    /// The earliest start of the next compaction batch.
     batch_due: Moment,
     batch_left: usize,
-    /// Earned visits of a relocation that did not fit into a turn.
+    /// The budget for value relocation, in records, that did not fit in earlier turns.
     relocation_owed: usize,
-    /// Visits of compactions since the pacer last asked for a new view.
+    /// The number of records that compaction has scanned since the pacer last requested a new view.
     unpublished_visits: usize,
     /// The size of all records that were written, in bytes.
     written_bytes: u64,
     log_burst: Burst,
     hot_burst: Burst,
-    /// The disk has no room for a spill file that is not necessary.
+    /// Whether disk space is too low for optional spill files.
     pub lacks_spill_room: bool,
-    /// The state nearly fills its part of the memory, and its deletion would need that of the hot values.
+    /// Spill values early: the state nearly fills its memory budget, and deleting its keys would need the memory that
+    /// heap values occupy.
     pub spills_early: bool,
 }
 
 impl Pacer {
-    /// The input for the turn that begins `now`, if there is background work for it.
+    /// Returns the background work for the turn that starts at `now`, if any.
     pub fn before_turn(&mut self, now: Moment, replica: &Replica) -> Option<Pace> {
         let mut pace = core::mem::take(&mut self.next);
         let (config, backlog) = (replica.config(), replica.backlog());
@@ -70,8 +73,9 @@ impl Pacer {
                 pace.relocation_visits = pace.relocation_visits.saturating_add(config.relocation_batch);
             }
         }
-        // Writes publish anyway, and each view makes the next write copy its paths and wakes the watch hubs.
-        // Under a memory limit, the last view must not keep what a compaction removes.
+        // Publish only when idle: writes publish anyway, and each view wakes the watch hubs and makes the next write
+        // copy its tree paths. Under a memory limit, publish after compaction too, so that the last view does not pin
+        // removed records.
         self.unpublished_visits += if config.memory.is_some() { pace.compaction_visits } else { 0 };
         let frees = pace.relocation_visits > 0 || self.unpublished_visits > config.limits.apply_slice_records;
         if frees {
@@ -81,7 +85,7 @@ impl Pacer {
         (pace != Pace::default()).then_some(pace)
     }
 
-    /// Looks at the result of the turn that began `now`, and returns when the pacer needs the next turn.
+    /// Plans background work after the turn that started at `now`. Returns when the pacer needs the next turn.
     pub fn after_turn(&mut self, now: Moment, replica: &Replica) -> Option<Moment> {
         let (config, backlog) = (replica.config(), replica.backlog());
         if backlog.written.records > 0 {
@@ -102,7 +106,7 @@ impl Pacer {
             checkpoint: self.is_checkpoint_due(now, config, backlog.checkpoint),
             spill: self.is_spill_due(now, config, &backlog),
         };
-        // Views hold the trees from before a large entry. Values that moved now would be in memory twice.
+        // While a large entry is being applied, views pin the old trees. Values moved now would be in memory twice.
         if config.memory.is_some() && replica.is_mid_entry() {
             (self.next.checkpoint, self.next.spill) = (false, false);
         }
@@ -115,8 +119,9 @@ impl Pacer {
         [upkeep, self.log_burst.due(), self.hot_burst.due()].into_iter().flatten().min()
     }
 
-    /// The visits that fill a slice which has `earned` already. `--compaction-batch-limit` and
-    /// `--compaction-sleep-interval` limit only these, or writers could outrun a compaction.
+    /// The number of records to compact in this turn in addition to the `credit` that writes earned.
+    /// `--compaction-batch-limit` and `--compaction-sleep-interval` throttle only this extra work; otherwise writers
+    /// could outrun compaction.
     fn compaction_slice(&mut self, now: Moment, config: &Config, earned: usize) -> usize {
         if self.batch_left == 0 && self.batch_due <= now {
             (self.batch_left, self.batch_due) = (config.compaction_batch, now + config.compaction_pause);
@@ -126,7 +131,8 @@ impl Pacer {
         visits
     }
 
-    /// A large value among small records earns a long walk, which is spread over turns.
+    /// The number of records to relocate in the next turn. Writing a large value among small records earns a large
+    /// budget, so the budget is spread over several turns.
     fn relocation_visits(&mut self, config: &Config, backlog: &Backlog<'_>) -> usize {
         let owed = backlog
             .relocating
@@ -147,7 +153,8 @@ impl Pacer {
                 || config.memory.is_some_and(|budget| backlog.entries > budget.checkpoint_entries)
         });
         let count = if is_overdue { 0 } else { config.snapshot_count };
-        // With checkpoints in a row, values that still move to the last checkpoint would stay in old files.
+        // Wait until values have moved to the previous checkpoint: back-to-back checkpoints would leave them in old
+        // files.
         let backlog = backlog.filter(|backlog| backlog.entries > count && !backlog.is_relocating);
         let Some(CheckpointBacklog { bytes, log_bytes, .. }) = backlog else {
             self.log_burst.forget();
@@ -164,7 +171,8 @@ impl Pacer {
         self.log_burst.is_over(now, config, log_bytes, log_bytes)
     }
 
-    /// Hot values move to a spill file if they exceed their budget, or after a burst that has left many.
+    /// Heap values move to a spill file when they exceed their budget, or when a write burst ends and has left many on
+    /// the heap.
     fn is_spill_due(&mut self, now: Moment, config: &Config, backlog: &Backlog<'_>) -> bool {
         let Some(hot) = backlog.hot_bytes else {
             self.hot_burst.forget();
@@ -186,7 +194,8 @@ fn compaction_earned(config: &Config, written: Written) -> usize {
     written.visits.saturating_mul(per_write)
 }
 
-/// Enough for the relocation to end before the writes make the next file due.
+/// The relocation budget that this turn's writes earn: enough to finish before writes make the next checkpoint or spill
+/// due.
 fn relocation_earned(config: &Config, Backlog { keyspace, written, .. }: &Backlog<'_>) -> usize {
     let next_checkpoint = keyspace.bytes_total() / LOG_SHARE;
     let period = config.memory.map_or(next_checkpoint, |budget| next_checkpoint.min(budget.hot));
@@ -194,7 +203,7 @@ fn relocation_earned(config: &Config, Backlog { keyspace, written, .. }: &Backlo
     usize::try_from(earned).unwrap_or(usize::MAX)
 }
 
-/// Notices the end of a burst of writes. Holds the time of the next sample, and a counter's value at the last sample.
+/// Detects the end of a write burst. Holds the time of the next sample, and the byte counter at the last sample.
 #[derive(Clone, Copy, Debug, Default)]
 struct Burst(Option<(Moment, u64)>);
 
@@ -203,7 +212,7 @@ impl Burst {
         self.0.map(|(at, _)| at)
     }
 
-    /// True at a sample that finds `counter` grown by little, compared with `amount`.
+    /// Whether a sample is due and shows that `counter` has grown by at most `backlog_bytes / BURST_END_DIVISOR`.
     fn is_over(&mut self, now: Moment, config: &Config, counter: u64, amount: u64) -> bool {
         if self.due().is_some_and(|at| now < at) {
             return false;

@@ -1,5 +1,5 @@
-//! Base64 as in RFC 4648 §4, with padding. A password hash travels through the log in it, because etcd's message has
-//! a string field for the hash.
+//! Padded base64 (RFC 4648 §4). Password hashes are base64-encoded in log entries, because etcd's protobuf field for
+//! the hash is a string.
 use alloc::{string::String, vec::Vec};
 use base64::{
     Engine as _,
@@ -7,14 +7,14 @@ use base64::{
     engine::{GeneralPurpose, general_purpose::PAD},
 };
 
-/// Go's library ignores the unused bits of the last letter.
+/// Allows non-zero trailing bits in the last symbol, as Go's decoder does.
 const ENGINE: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 pub fn encode(bytes: &[u8]) -> String {
     ENGINE.encode(bytes)
 }
 
-/// Returns `None` if the text is no base64. Line ends are skipped, as Go's library does.
+/// Returns `None` if `text` is not valid base64. Skips CR and LF, as Go's decoder does.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     ENGINE.decode(text.replace(['\r', '\n'], "")).ok()
 }

@@ -1,42 +1,42 @@
-//! Hashes a password that the log holds in clear, as etcd up to 3.4 wrote it.
+//! Hashes the plaintext passwords that etcd 3.4 and earlier wrote to the log.
 //!
-//! Each etcd member draws its own salt when it applies such an entry. Here the salt is derived from the entry, so
-//! that members stay equal: a salt must be unique, not secret. Today the member that takes the request hashes the
-//! password.
+//! Each etcd member picks a random salt when it applies such an entry. We derive the salt from the entry, so that all
+//! members reach the same state: a salt must be unique, not secret. In newer entries, the member that received the
+//! request has already hashed the password.
 use alloc::{format, string::String, vec::Vec};
 use base64::Engine as _;
 use bcrypt::BASE_64;
 use sha1::{Digest, Sha1};
 
-/// The default cost of etcd.
+/// etcd's default bcrypt cost.
 const COST: u32 = 10;
-/// bcrypt ignores the rest of a password.
+/// bcrypt ignores password bytes beyond this length.
 const KEY_BYTES_MAX: usize = 72;
 const SALT_BYTES: usize = 16;
 
-/// The entry that brought a password. Request ids begin at a random number in each start of a member.
+/// Identifies the log entry that carries a password. Request ids start at a random number on every member start.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     pub index: u64,
     pub request: u64,
 }
 
-/// Returns `$2a$10$…`, as Go writes it.
+/// Returns the bcrypt hash in Go's format, `$2a$10$…`.
 pub fn hash(password: &str, user: &str, origin: Origin) -> String {
     let mut sum = Sha1::new();
     sum.update(origin.index.to_be_bytes());
     sum.update(origin.request.to_be_bytes());
-    // The password is not hashed in: this sum is far cheaper to try than bcrypt's.
+    // Keep the password out of the salt: SHA-1 is far cheaper to brute-force than bcrypt.
     sum.update(user.as_bytes());
     let sum = sum.finalize();
     let salt = sum.first_chunk().expect("the sum has 20 bytes");
     with_salt(password, salt, COST)
 }
 
-/// The crate formats hashes only with features that bring in a source of entropy.
+/// Formats the hash by hand: the `bcrypt` crate only does so with features that pull in an entropy source.
 fn with_salt(password: &str, salt: &[u8; SALT_BYTES], cost: u32) -> String {
     let key: Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES_MAX).collect();
-    // The text of a hash leaves the last byte out.
+    // bcrypt's string format omits the last byte of the hash.
     let [hash @ .., _] = bcrypt::bcrypt(cost, *salt, &key);
     format!("$2a${cost:02}${}{}", BASE_64.encode(salt), BASE_64.encode(hash))
 }

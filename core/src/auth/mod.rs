@@ -1,8 +1,7 @@
-//! Authentication and authorisation: users, roles and permissions, as the log has made them.
+//! Authentication and authorisation: the replicated users, roles and permissions.
 //!
-//! `permit` checks permissions, for entries when they are applied and for reads on a [`View`](crate::View). `table`
-//! changes users and roles. Tokens and password checks belong to a single member and not to the replicated state: see
-//! the driver.
+//! `permit` checks permissions: for entries at apply time, and for reads against a [`View`](crate::View). `table`
+//! changes users and roles. Tokens and password checks are local to a member, so they live in the driver.
 pub mod base64;
 pub mod bcrypt;
 mod change;
@@ -20,11 +19,11 @@ pub use table::Table;
 
 use alloc::string::{String, ToString};
 
-/// The name of the user and of the role that may do everything.
+/// The name of the superuser and of its role.
 pub const ROOT: &str = "root";
 
-/// The client's user, and the auth revision at which it was identified. Empty name and revision 0 stand for an
-/// anonymous client, as in the header of a request made while authentication was off.
+/// The authenticated user, and the auth revision at which it authenticated. An empty name with revision 0 is an
+/// anonymous client, as in the header of a request made while authentication was disabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
     pub name: String,
@@ -32,7 +31,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The cluster itself, for example when it revokes an expired lease.
+    /// The principal for internal requests, such as the revocation of an expired lease.
     pub fn root(revision: u64) -> Principal {
         Principal { name: ROOT.to_string(), revision }
     }

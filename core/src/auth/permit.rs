@@ -18,13 +18,13 @@ enum Access {
 }
 
 impl Table {
-    /// [`ClientError::UserEmpty`] for anonymous clients.
+    /// Rejects anonymous clients with [`ClientError::UserEmpty`].
     pub fn permit_known(&self, who: &Principal) -> Result<(), ClientError> {
         if self.is_enabled() && who.is_anonymous() { Err(ClientError::UserEmpty) } else { Ok(()) }
     }
 
-    /// Requires the role `root`, whatever the revision: [`ClientError::UserEmpty`], [`ClientError::UserNotFound`],
-    /// [`ClientError::PermissionDenied`].
+    /// Requires the `root` role, regardless of the principal's auth revision. Fails with [`ClientError::UserEmpty`],
+    /// [`ClientError::UserNotFound`] or [`ClientError::PermissionDenied`].
     pub fn permit_admin(&self, who: &Principal) -> Result<(), ClientError> {
         self.permit_known(who)?;
         if !self.is_enabled() {
@@ -46,8 +46,8 @@ impl Table {
             .or_else(|error| if self.user(&who.name).is_some_and(holds) { Ok(()) } else { Err(error) })
     }
 
-    /// Rejects a revision other than the current one, as etcd does for reads that need no log entry. A signed token has a later
-    /// one if an older state was restored.
+    /// Requires the current auth revision, as etcd does for reads that bypass the log. A signed token can carry a later
+    /// revision if an older snapshot was restored.
     pub fn permit_current(&self, who: &Principal) -> Result<(), ClientError> {
         let is_known = who.revision == 0 || who.revision == self.revision();
         if is_known || !self.is_enabled() { Ok(()) } else { Err(ClientError::AuthOldRevision) }
@@ -78,7 +78,7 @@ impl Table {
         if request.prev_kv { self.permit_read(who, &request.key, &request.range_end) } else { Ok(()) }
     }
 
-    /// Checks the operations of both branches.
+    /// Authorizes a transaction's compares and the operations of both branches.
     pub fn permit_txn(
         &self,
         who: &Principal,
@@ -108,7 +108,8 @@ impl Table {
         }
     }
 
-    /// Permits to renew or revoke a lease, or to attach keys to it. A missing lease is rejected elsewhere.
+    /// Renewing or revoking a lease, or attaching a key to it, requires write access to all its keys. A missing lease
+    /// is rejected elsewhere.
     pub fn permit_lease_change(
         &self,
         who: &Principal,
@@ -119,12 +120,12 @@ impl Table {
         self.permit_keys(who, Access::Write, |start| lease.first_key_from(start))
     }
 
-    /// Permits to list the keys of a lease.
+    /// Listing a lease's keys requires read access to all of them.
     pub fn permit_lease_read(&self, who: &Principal, lease: &lease::Lease) -> Result<(), ClientError> {
         self.permit_keys(who, Access::Read, |start| lease.first_key_from(start))
     }
 
-    /// Permits to list these keys of a lease, which may be in any order. Visits each unless the user is root.
+    /// Requires read access to the given keys of a lease, which may be unsorted. O(keys) unless the user is root.
     pub fn permit_lease_keys<'a>(
         &self,
         who: &Principal,
@@ -136,8 +137,8 @@ impl Table {
         keys.try_for_each(|key| self.permit(who, Access::Read, key, &Bytes::new()))
     }
 
-    /// Checks one key for each granted interval and skips the other keys in it, so the cost does not grow with a lease.
-    /// `first_from` returns the first key at or after its argument.
+    /// Checks one key per granted interval and skips the rest of the interval, so the cost does not grow with the
+    /// number of keys. `first_key_from` returns the first key at or after its argument.
     fn permit_keys<'a>(
         &self,
         who: &Principal,

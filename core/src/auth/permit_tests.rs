@@ -11,7 +11,7 @@ use detcd_proto::{
 
 const DENIED: Result<(), ClientError> = Err(ClientError::PermissionDenied);
 
-/// Authentication is on, with `root` and with `ann`, who has the roles `r` and `s`.
+/// An auth table with authentication enabled and two users: `root`, and `ann` with the roles `r` and `s`.
 fn table(grants: &[(&str, Type, &[u8], &[u8])]) -> Table {
     let mut table = Table::default();
     for (user, role) in [("root", "root"), ("ann", "r"), ("ann", "s")] {
@@ -83,7 +83,7 @@ fn adjacent_permissions_of_several_roles_cover_a_range() {
 fn a_range_is_covered_if_every_key_in_it_is() {
     const KEYS: [&[u8]; 8] = [b"a", b"a\0", b"b", b"c", b"c\0", b"d", b"e", b"f"];
     const ENDS: [&[u8]; 9] = [b"", b"\0", b"a\0", b"b", b"c", b"c\0", b"d", b"e", b"g"];
-    // Keys that tell any two of these intervals apart.
+    // Probe keys that distinguish any two intervals built from `KEYS` and `ENDS`.
     let mut probes: Vec<Vec<u8>> = Vec::new();
     for key in KEYS.iter().chain(&ENDS[2..]) {
         for more in [&b""[..], b"\0", b"\0\0", b"z"] {

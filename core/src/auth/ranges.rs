@@ -3,11 +3,11 @@ use crate::{KeyRange, key::End};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Intervals that neither overlap nor touch, ascending.
+/// Sorted key intervals that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges(Vec<Interval>);
 
-/// From `start` up to but without `end`; `None` is no end.
+/// The half-open key interval `[start, end)`; unbounded if `end` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Interval {
     start: Bytes,
@@ -29,7 +29,7 @@ impl Interval {
     }
 }
 
-/// The first key after this one.
+/// The smallest key greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     key.iter().copied().chain([0]).collect()
 }
@@ -64,15 +64,16 @@ impl Ranges {
     }
 }
 
-/// The furthest end of the intervals that contain `key`. `None` if one has no end, or none contains it.
+/// The furthest end of the intervals that contain `key`. `None` if such an interval is unbounded, or no interval
+/// contains `key`.
 pub fn end_around<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Bytes> {
     let mut ends = sets.filter_map(|set| set.around(key)).map(|interval| interval.end.as_ref());
     let first = ends.next()??;
     ends.try_fold(first, |furthest, end| Some(furthest.max(end?)))
 }
 
-/// Whether every key of the interval is in one of the sets. As in etcd, an empty interval is covered if one interval
-/// holds both its ends.
+/// Whether the union of `sets` covers `requested_range`. As in etcd, an empty range is covered if one interval contains
+/// both its ends.
 pub fn cover<'a, I: Iterator<Item = &'a Ranges>>(sets: impl Fn() -> I, wanted: &KeyRange) -> bool {
     let (mut reached, end) = match &wanted.end {
         End::Single => return sets().any(|set| set.around(&wanted.start).is_some()),

@@ -1,5 +1,5 @@
-//! The replicated table of users and roles. Every change makes its checks in etcd's order, and raises the revision if
-//! it changed something.
+//! The replicated table of users and roles. Every operation validates in etcd's order, and increments the auth revision
+//! if it changed something.
 use super::{ROOT, ranges::Ranges};
 use crate::{
     ClientError, KeyRange,
@@ -16,17 +16,17 @@ use detcd_proto::authpb::{self, Permission, UserAddOptions, permission};
 #[derive(Clone, Debug)]
 pub struct Table {
     is_enabled: bool,
-    /// Users identified at an earlier revision must authenticate again.
+    /// The auth revision. Users that authenticated at an earlier revision must authenticate again.
     revision: u64,
     users: Tree<Bytes, User>,
     roles: Tree<Bytes, Role>,
 }
 
-/// A stored user. The roles are ascending by name.
+/// A stored user. Its roles are sorted by name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct User(authpb::User);
 
-/// The stored role and the ranges that follow from it.
+/// A stored role, with the readable and writable key ranges derived from its permissions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Role {
     record: authpb::Role,
@@ -153,7 +153,8 @@ impl Table {
         self.revision += 1;
     }
 
-    /// For `SeededBug::AuthNotReplayedEqually`: the last change counts as if it had been replayed twice.
+    /// For `SeededBug::AuthNotReplayedEqually`: increments the auth revision as if the last change had been applied
+    /// twice.
     pub fn count_last_change_again(&mut self) {
         if self.is_enabled {
             self.raise_revision();
@@ -182,7 +183,7 @@ impl Table {
         Ok(())
     }
 
-    /// Returns whether it was enabled.
+    /// Disables authentication, and returns whether it was enabled.
     pub fn disable(&mut self) -> bool {
         let was_enabled = core::mem::take(&mut self.is_enabled);
         if was_enabled {
@@ -274,7 +275,7 @@ impl Table {
         Ok(())
     }
 
-    /// Revokes the role from all users too.
+    /// Deletes the role and revokes it from all users.
     pub fn delete_role(&mut self, name: &str) -> Result<(), ClientError> {
         if self.is_enabled && name == ROOT {
             return Err(ClientError::InvalidAuthMgmt);
@@ -289,7 +290,8 @@ impl Table {
         Ok(())
     }
 
-    /// Replaces a permission for the same interval only if it is the first one with this key, as etcd does.
+    /// As in etcd, an existing permission for the same range is replaced only if it is the role's first permission with
+    /// that start key.
     pub fn grant_permission(
         &mut self,
         role: &str,

@@ -9,7 +9,7 @@ fn permission(kind: Type, key: &'static [u8], range_end: &'static [u8]) -> Optio
     Some(Permission { perm_type: kind.into(), key, range_end })
 }
 
-/// `root` with its role, and `ann` with the empty role `r`.
+/// An auth table with the user `root` and its role, and the user `ann` with the empty role `r`.
 fn table_with_ann() -> Table {
     let mut table = Table::default();
     table.add_user("root", Bytes::new(), None).unwrap();
@@ -51,7 +51,7 @@ fn auth_needs_the_root_user_with_its_role_and_keeps_both() {
     table.add_user("root", Bytes::new(), None).unwrap();
     assert_eq!(table.enable(), Err(ClientError::RootRoleNotExist));
     assert_eq!(table.grant_role("root", "other"), Err(ClientError::RoleNotFound));
-    // The role itself need not exist.
+    // The `root` role can be granted without being created.
     table.grant_role("root", "root").unwrap();
     table.enable().unwrap();
     assert_eq!(table.delete_user("root"), Err(ClientError::InvalidAuthMgmt));
@@ -124,7 +124,7 @@ fn permissions_are_ordered_by_key_and_replaced_as_in_etcd() {
     let mut expected =
         vec![(read, a, b"z".to_vec()), (read, b.clone(), Vec::new()), (write, b.clone(), c.clone())];
     assert_eq!(listed(&table), expected);
-    // The first permission with this key is for another interval, so the new one is added beside the equal one.
+    // The first permission with key `b` has another range end, so the grant adds a duplicate instead of replacing.
     table.grant_permission("r", permission(Type::Readwrite, b"b", b"c")).unwrap();
     expected.push((both, b.clone(), c));
     assert_eq!(listed(&table), expected);

@@ -1,23 +1,24 @@
-//! The room that a member keeps on its disk for the checkpoint that frees the rest.
+//! The disk budget. A member keeps enough free space to write the next checkpoint, which lets it delete older files.
 use super::Fill;
 use crate::{checkpoint::PADDING_ONE_IN, quota};
 
-/// On a small disk, a WAL segment ends at this share of it: only closed segments can be removed.
+/// A WAL segment is cut once it exceeds 1/`SEGMENT_SHARE_DIVISOR` of the disk, because only closed segments can be
+/// deleted. This matters on small disks.
 const SEGMENT_ONE_IN: u64 = 64;
-/// The share of a full disk that is left to the WAL between two checkpoints.
+/// On a full disk, the WAL gets 1/`WAL_SHARE_DIVISOR` of the capacity between two checkpoints.
 const WAL_ONE_IN: u64 = 10;
 
-/// Sizes are in bytes.
+/// Limits on a member's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskBudget {
-    /// The files may always take this much beside three times the data.
+    /// Disk space that the member's files may always use in addition to three times the data size.
     pub floor: u64,
-    /// Stays free for deletes, compactions, votes and the marks of checkpoints.
+    /// Disk space kept free for the WAL records of deletes, compactions, votes and checkpoints.
     pub reserve: u64,
 }
 
 impl Default for DiskBudget {
-    /// The floor is two WAL segments, which etcd preallocates.
+    /// `floor` defaults to the size of two WAL segments, which etcd preallocates.
     fn default() -> DiskBudget {
         DiskBudget { floor: 128_000_000, reserve: 8 << 20 }
     }
@@ -26,20 +27,20 @@ impl Default for DiskBudget {
 /// One measurement of a member's files, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskUsage {
-    /// On the file system of the checkpoints: what is free, and that plus the member's own files.
+    /// Free space on the checkpoints' file system. `capacity` is the free space plus the member's own files.
     pub free: u64,
     pub capacity: u64,
-    /// `None` unless the WAL is on another file system.
+    /// Free space on the WAL's file system; `None` if the WAL is on the same file system as the checkpoints.
     pub wal_free: Option<u64>,
-    /// The newest checkpoint, and those before it.
+    /// The size of the newest checkpoint.
     pub newest: u64,
     pub older: u64,
-    /// The part of the next checkpoint that is written.
+    /// The bytes written so far of the checkpoint in progress.
     pub draft: u64,
-    /// Spill files, and removed files that are still open or mapped.
+    /// The size of spill files, and of deleted files that are still open or mmapped.
     pub unlinked: u64,
-    /// The WAL: all of it, the segments that only older checkpoints need, those that the next checkpoint makes obsolete
-    /// beside them, and the open segment.
+    /// The WAL's total size. Its parts are `wal_older` (segments that only older checkpoints need), `wal_closed`
+    /// (further segments that the next checkpoint makes obsolete) and `wal_open` (the open segment).
     pub wal: u64,
     pub wal_older: u64,
     pub wal_closed: u64,
@@ -49,53 +50,55 @@ pub struct DiskUsage {
 /// The state's demand for disk space, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskDemand {
-    /// The rows of an image, and those that deleting every key adds.
+    /// The size of a checkpoint's rows. Deleting every key would add `deletion_bytes` to it.
     pub data: u64,
     pub deletion: u64,
-    /// Values that are in spill files since the newest checkpoint, and values that a memory limit will put there.
+    /// The size of the values written to spill files since the newest checkpoint. The memory limit will add
+    /// `pending_spill_bytes` to it.
     pub spilled: u64,
     pub unspilled: u64,
     pub is_checkpointing: bool,
-    /// A checkpoint could begin now.
+    /// Whether a checkpoint could start now.
     pub may_checkpoint: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskPlan {
     pub fill: Fill,
-    /// The capacity from which on the state fits.
+    /// The minimum disk capacity for the state, in bytes.
     pub needed: u64,
-    /// The files may grow by this before they touch the room for the next checkpoint.
+    /// Bytes by which the files may grow before they use the space reserved for the next checkpoint.
     pub allowance: u64,
     pub checkpoint_fits: bool,
-    /// A checkpoint would free enough to be worth its cost.
+    /// Whether a checkpoint would free enough disk space to be worth its cost.
     pub wants_checkpoint: bool,
-    /// The files grow faster than a paced checkpoint frees them.
+    /// Whether the files grow faster than a throttled checkpoint frees space.
     pub is_urgent: bool,
-    /// Remove the checkpoints before the newest, and their WAL.
+    /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older: bool,
     pub cuts_segment: bool,
-    /// Space is about to be freed, so it is worth waiting for an allowance.
+    /// Disk space is about to be freed, so writes should wait for it.
     pub expects_relief: bool,
 }
 
-/// An upper bound of an image: its rows, padding, branches and small files.
+/// An upper bound on a checkpoint's size: rows, padding, branch pages and sidecar files.
 fn image_bytes(data: u64) -> u64 {
     quota::image_bytes(data + data / PADDING_ONE_IN as u64 + data / 64).unsigned_abs()
 }
 
 impl DiskBudget {
-    /// The capacity for a state of these rows, tombstones included: two images, the reserve, and the WAL's share.
+    /// The disk capacity needed for `rows` bytes of rows, tombstones included: two checkpoints, the reserve, and the
+    /// WAL's share.
     fn needed(rows: u64, reserve: u64) -> u64 {
         (2 * image_bytes(rows) + reserve) / (WAL_ONE_IN - 1) * WAL_ONE_IN
     }
 
-    /// The capacity with which a state of this size never makes a write wait.
+    /// The disk capacity at which writes never wait for space, for a state of `data` bytes.
     pub fn advised(&self, data: u64) -> u64 {
         data.saturating_mul(3).saturating_add(self.floor)
     }
 
-    /// `is_freeing`: files are being let go.
+    /// Decides how to stay within the disk budget. `is_freeing` is true while old files are being released.
     pub fn plan(&self, usage: &DiskUsage, demand: &DiskDemand, is_freeing: bool) -> DiskPlan {
         let (data, image) = (demand.data, image_bytes(demand.data));
         let reserve = self.reserve.min(usage.capacity / 8);
@@ -118,7 +121,7 @@ impl DiskBudget {
         };
         let older = usage.older + usage.wal_older;
         let current = usage.newest + usage.wal - usage.wal_older;
-        // The rest is left to the writes during a checkpoint.
+        // Leave headroom for the writes that arrive during a checkpoint.
         let bound = self.advised(data) - data / 4 - self.floor / 8;
         let is_near_bound = current + demand.spilled + image > bound;
         let checkpoint_fits = image + reserve / 2 <= usage.free;
@@ -129,7 +132,7 @@ impl DiskBudget {
         let needed = DiskBudget::needed(data + demand.deletion, reserve);
         let expects_relief =
             is_freeing || next > 0 || older > 0 || usage.unlinked > demand.spilled + reserve / 2;
-        // Another program has taken the room. Only the checkpoint of a smaller state can free the WAL now.
+        // Another program has filled the disk. Only a checkpoint of a smaller state can free the WAL now.
         let is_stuck = !checkpoint_fits && !expects_relief && usage.draft == 0;
         DiskPlan {
             fill: if is_stuck { Fill::Full } else { Fill::of(needed, usage.capacity) },

@@ -2,33 +2,36 @@
 use crate::{View, store::Heap};
 use alloc::{format, string::String};
 
-/// The program's threads, buffers and metrics.
+/// The process's fixed memory overhead: threads, buffers and metrics.
 const PROGRAM_BYTES: u64 = 12 << 20;
 
-/// All sizes are in bytes. The simulator draws each by itself.
+/// The shares of a member's memory limit, in bytes. The simulator randomizes each share independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
-    /// The memory that the kernel cannot reclaim, and at which it kills the process.
+    /// The amount of unreclaimable memory at which the kernel OOM-kills the process.
     pub limit: u64,
-    /// For [`MemoryBudget::need`]; beyond it, the member raises NOSPACE.
+    /// The budget for [`MemoryBudget::peak_state_bytes`]. Beyond it, the member raises NOSPACE.
     pub state: u64,
-    /// Values on the heap; with more, they move to a spill file.
+    /// The budget for values on the heap. Beyond it, they move to a spill file.
     pub hot: u64,
-    /// Log entries for lagging members. Members that respond also get a part of what the state leaves.
+    /// The budget for log entries retained for lagging members. Responsive members may also use part of the state's
+    /// unused budget.
     pub log: u64,
-    /// A checkpoint is due after this many entries, however small they are: a start needs memory for each.
+    /// A checkpoint is due after this many entries, however small: recovery needs memory for each entry.
     pub checkpoint_entries: u64,
-    /// Writes that are proposed and not applied; more wait.
+    /// The budget for writes that are proposed but not yet applied. Further writes wait.
     pub writes: u64,
-    /// Responses and watch events that clients have not read; more wait, and stalled streams are cancelled.
+    /// The budget for responses and watch events that clients have not read. Beyond it, new responses wait and stalled
+    /// streams are cancelled.
     pub unread: u64,
 }
 
 impl MemoryBudget {
-    /// A key of 60 bytes with a value of 256: its size in the database, and its [`MemoryBudget::need`].
+    /// The database size and the [`MemoryBudget::peak_state_bytes`] of a 60-byte key with a 256-byte value.
     pub const USUAL_KEY: (u64, u64) = (364, 342);
 
-    /// The limit of the manual's sizing table and of the Helm chart. It holds a full quota of values of 64 bytes.
+    /// The memory limit that the manual's sizing table and the Helm chart recommend. It fits a full quota of 64-byte
+    /// values.
     pub fn advised(quota: u64) -> u64 {
         quota.saturating_mul(3).saturating_add(256 << 20)
     }
@@ -45,23 +48,25 @@ impl MemoryBudget {
         }
     }
 
-    /// The most that a state can take without a further put: while every key is deleted in one revision, while a view
-    /// holds its trees, or while a peer's snapshot is loaded beside it. A start takes less than each of these.
+    /// The peak memory that the state can reach without another put: while all keys are deleted in one revision, while
+    /// a view pins the old trees, or while a peer's snapshot is loaded alongside. Startup needs less than each of
+    /// these.
     ///
-    /// Tombstones count once: a compaction leaves those of its own revision, and NOSPACE must end all the same.
+    /// Tombstones count only once: a compaction keeps the tombstones at its own revision, and NOSPACE must still clear.
     pub fn need(heap: Heap, has_peers: bool) -> u64 {
-        // Loading sorts the records, which takes about half as much as their trees.
+        // Loading a snapshot sorts the records, which takes about half as much memory as their trees.
         let loaded = heap.index - heap.tombstones;
         let snapshot = if has_peers { loaded + heap.trees.min(loaded) / 2 } else { 0 };
         heap.index + heap.deletion.max(heap.trees).max(snapshot)
     }
 
-    /// The lowest limit, in whole MiB, at which a member with this [`MemoryBudget::need`] takes writes.
+    /// The lowest memory limit, rounded up to a MiB, at which a member with these [`MemoryBudget::peak_state_bytes`]
+    /// accepts writes.
     pub fn limit_for(need: u64) -> u64 {
         (need.div_ceil(super::ROOM_PERCENT * 3).saturating_mul(400) + PROGRAM_BYTES).next_multiple_of(1 << 20)
     }
 
-    /// The error for a state that does not fit. `heap`: its size; `view` has its members.
+    /// The error message for a state of size `heap` that exceeds the memory limit. `view` supplies the member count.
     pub fn refusal(&self, heap: Heap, view: &View) -> String {
         let need = MemoryBudget::need(heap, view.members.len() > 1) + heap.values;
         format!(
@@ -71,22 +76,22 @@ impl MemoryBudget {
         )
     }
 
-    /// A state is loaded only within this.
+    /// The maximum memory that loading a state may use, in bytes.
     pub fn for_loading(&self) -> u64 {
         self.state.midpoint(self.limit).min(self.limit)
     }
 
-    /// Large responses are refused unless they fit below this.
+    /// A large response is rejected if it would raise memory usage above this many bytes.
     pub fn for_requests(&self) -> u64 {
         self.limit / 100 * 75
     }
 
-    /// Requests that need less are served without a look at the memory in use.
+    /// Requests that need fewer bytes than this skip the memory usage check.
     pub fn small_request(&self) -> u64 {
         self.limit / 512
     }
 
-    /// Whether the memory is tight with so many bytes in use. That ends well below where it begins.
+    /// Whether `used` bytes are close to the memory limit, with hysteresis.
     pub fn is_tight(&self, used: u64, was_tight: bool) -> bool {
         used >= self.limit / 100 * if was_tight { 75 } else { 85 }
     }

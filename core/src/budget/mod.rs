@@ -1,4 +1,4 @@
-//! The arithmetic of a member's memory limit and of its disk. The driver's governor acts on it (ADR 18).
+//! Computes a member's memory and disk budgets. The driver's governor enforces them (ADR 18).
 mod disk;
 mod memory;
 #[cfg(test)]
@@ -7,15 +7,15 @@ mod tests;
 pub use disk::{DiskBudget, DiskDemand, DiskPlan, DiskUsage};
 pub use memory::MemoryBudget;
 
-/// An alarm is cleared below this share of the budget at which it is raised, in percent.
+/// The NOSPACE alarm is cleared once usage falls below this percentage of the budget.
 const ROOM_PERCENT: u64 = 90;
 
-/// How the replicated state relates to a budget.
+/// How much of a budget the replicated state uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fill {
     #[default]
     Roomy,
-    /// NOSPACE is neither raised nor cleared.
+    /// The hysteresis band: NOSPACE is neither raised nor cleared.
     Nearly,
     Full,
 }

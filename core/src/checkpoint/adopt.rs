@@ -1,8 +1,8 @@
-//! Takes over the data directory of an etcd member: its backend file, its log and its last small snapshot file.
+//! Imports an etcd member's data directory: its backend file, its WAL and its latest `.snap` file.
 //!
-//! The backend holds the entries up to its consistent index, the log those after it. Members up to etcd 3.5
-//! published their names and URLs to the v2 store alone. Every committed entry is applied here, so that the new log
-//! begins after them.
+//! The backend reflects the entries up to its consistent index; the WAL has the later entries. Up to etcd 3.5, members
+//! published their names and URLs only to the v2 store. The import applies every committed entry, so the new WAL starts
+//! after the commit index.
 use super::{Loaded, LogPosition, MemberFiles, replay::apply_entry, snap};
 use crate::{
     ClusterId, Config, Member, MemberId, Span,
@@ -23,7 +23,7 @@ use detcd_proto::{
     walpb,
 };
 
-/// The first files of the member, or the reason why there can be none.
+/// Builds a member's initial files from etcd's, or returns why they cannot be imported.
 pub fn adopt(
     loaded: Loaded,
     log: &wal::Replayed,
@@ -63,7 +63,7 @@ pub fn adopt(
 
     let rest = log.entries.iter().filter(|entry| entry.index > held && entry.index <= commit);
     apply_entries(&mut state, &mut log_position, rest)?;
-    // A member that has applied no entry learns from the others that it is a member.
+    // A member that has not applied any entry has yet to learn its membership from its peers.
     if log_position.index > 0
         && !Membership::of(&log_position.conf_state).contains(MemberId(metadata.node_id))
     {
@@ -86,14 +86,14 @@ pub fn adopt(
 }
 
 impl Loaded {
-    /// The state before the first entry of this member's log.
+    /// The empty state that precedes the first log entry.
     pub fn nothing(metadata: &Metadata) -> Loaded {
         let state = State::new(&permissive_config(metadata));
         Loaded { view: state.view(), log_position: LogPosition::default(), storage_version: None }
     }
 }
 
-/// Applies the entries that follow a state.
+/// Applies `entries` to `state` and advances `log_position`. Skips writes to the v2 store.
 pub fn apply_entries<'a>(
     state: &mut State,
     log_position: &mut LogPosition,
@@ -112,7 +112,7 @@ pub fn apply_entries<'a>(
     Ok(())
 }
 
-/// Whether an entry changes a key of the v2 store, which etcd gave up in version 3.6.
+/// Whether an entry changes a key of the v2 store, which etcd dropped in 3.6.
 pub fn is_v2_write(entry: &Entry) -> bool {
     let data = entry.data.clone().unwrap_or_default();
     entry.r#type == EntryType::EntryNormal as i32
@@ -120,7 +120,7 @@ pub fn is_v2_write(entry: &Entry) -> bool {
         && Request::decode(data).is_ok_and(|request| request.path.starts_with("/1/"))
 }
 
-/// The log position of the backend. Older backends leave parts of it to the log or to the small snapshot file.
+/// The backend's log position. Fields that older backends lack come from the WAL or the `.snap` file.
 fn log_position_of(
     loaded: &Loaded,
     log: &wal::Replayed,
@@ -143,7 +143,7 @@ fn log_position_of(
     let (begun, from) = metadata.map_or((Membership::default(), 0), |metadata| {
         (Membership::of(&metadata.conf_state), metadata.index)
     });
-    // A restored backend names the members of the cluster that it was taken from.
+    // Prefer the membership in the WAL: a restored backend still lists the members of its source cluster.
     let is_told = log.entries.first().map_or(from > 0, |first| first.index <= from + 1);
     if is_told {
         let mut membership = begun;
@@ -159,7 +159,7 @@ fn log_position_of(
                 Ok(EntryType::EntryNormal) | Err(_) => continue,
             };
             let change = change.ok_or_else(|| format!("entry {} of the log cannot be read", entry.index))?;
-            // A change that was rejected then changes nothing now either.
+            // A conf change that was rejected when it was first applied is ignored here too.
             membership = membership.changed(&change).unwrap_or(membership);
         }
         log_position.conf_state = membership.conf_state();
@@ -169,7 +169,7 @@ fn log_position_of(
     Ok(log_position)
 }
 
-/// A configuration without limits: an entry that a member has once applied is applied again.
+/// A config without limits, so that every entry that once applied successfully does so again on replay.
 pub fn permissive_config(owner: &Metadata) -> Config {
     let me = Member {
         id: MemberId(owner.node_id),
@@ -180,9 +180,10 @@ pub fn permissive_config(owner: &Metadata) -> Config {
     };
     Config {
         quota_backend_bytes: -1,
-        // Logs of etcd do not tell the limit that held.
+        // etcd's WAL does not record the learner limit that was in effect.
         max_learners: usize::MAX,
-        // Leases keep the time that was asked for. A member raises it to its own minimum when it starts.
+        // Disables the minimum lease TTL, so leases keep their requested TTL. A member enforces its own minimum at
+        // startup.
         election_timeout: Span::ZERO,
         ..Config::new(me, ClusterId(owner.cluster_id), Vec::new())
     }

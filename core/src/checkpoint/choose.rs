@@ -1,7 +1,7 @@
-//! The choice of what a member starts from: the newest usable checkpoint, the log from its first entry, or what the
-//! leader sends.
+//! Chooses what a member recovers from: the newest usable checkpoint, the whole WAL, or a snapshot from the leader.
 //!
-//! [`choose`] opens no file. Its caller reads the checkpoint that it names, notes the outcome in [`Folder`] and asks again.
+//! [`choose`] does no I/O. The caller reads the requested checkpoint, records the result in [`CheckpointDir`], and
+//! calls it again.
 use super::{members_in_log, voters_in_log};
 use crate::{
     MemberId,
@@ -13,32 +13,32 @@ use alloc::{
     vec::Vec,
 };
 
-/// The checkpoint folder, as far as it has been read.
+/// The contents of the checkpoint directory, as far as they have been read.
 #[derive(Clone, Debug, Default)]
 pub struct Folder {
-    /// The checkpoints that have a file here, by index, and whether the image is among their files.
+    /// Maps the index of each checkpoint that has a file in the directory to whether its image file exists.
     pub images: BTreeMap<u64, bool>,
     pub backend: Backend,
     /// The outcome for each checkpoint that was read, by index.
     pub read: BTreeMap<u64, Result<(), ReadError>>,
-    /// The same for attempts to read a checkpoint from the file `db`.
+    /// The outcome of each attempt to read a checkpoint from the `db` file, by index.
     pub read_from_backend: BTreeMap<u64, Result<(), ReadError>>,
 }
 
-/// The file `db`: a restored snapshot, or the state that etcd itself left.
+/// The status of the `db` file, which holds a restored snapshot or the state that etcd left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Backend {
-    /// Missing or empty. A member keeps an empty one, so that etcd can start on its directory.
+    /// `db` is missing or empty. A member keeps an empty `db` so that etcd can start on its data directory.
     #[default]
     Empty,
     Unread,
-    /// The index of its state; None if it cannot be read.
+    /// The consistent index of `db`; `None` if the file is unreadable.
     Read(Option<u64>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
-    /// A later start may succeed.
+    /// An I/O error, which may be gone after a restart.
     Disk(String),
     Damaged(String),
 }
@@ -52,27 +52,27 @@ pub struct Candidate {
 
 #[derive(Debug, PartialEq)]
 pub enum Choice {
-    /// Read this checkpoint, and ask again.
+    /// Read this checkpoint, then call [`choose`] again.
     Read(Candidate),
-    /// Read the index that `db` holds, and ask again.
+    /// Read the consistent index of `db`, then call [`choose`] again.
     ReadBackend,
     /// Start from this checkpoint, which has been read.
     Checkpoint(Start),
-    /// Start from the first entry of the log.
+    /// Replay the WAL from its first entry.
     Log,
-    /// Nothing here leads to the state, for this reason: get it from the leader.
+    /// The state cannot be recovered locally because of this damage: get a snapshot from the leader.
     Leader(Damage),
-    /// Refuse to start: neither a checkpoint nor the log leads to the state, and no other member can be relied on.
+    /// Refuse to start: neither a checkpoint nor the WAL can recover the state, and no peer can be relied on for it.
     Nothing(Damage),
-    /// Refuse to start: the member committed up to `commit`, but without an unreadable checkpoint it has only what leads
-    /// to `reached`. Going on would forget its promises.
+    /// Refuse to start: the member committed up to `commit`, but a checkpoint is unreadable and the remaining files end
+    /// at `recoverable_index`. Starting would lose acknowledged entries.
     Short { reached: u64, commit: u64 },
 }
 
-/// The next step towards a start, and the checkpoints that will not do, newest first, with the reason.
+/// Returns the next recovery step, and the rejected checkpoints, newest first, each with a reason.
 ///
-/// A checkpoint counts if the log has a mark for it. `is_forced`: the member is to go on alone, so there is no leader to
-/// get a state from.
+/// A checkpoint is valid only if the WAL has a mark (a snapshot record) for it. With `forces_new_cluster` the member
+/// continues alone, so no leader can send it a snapshot.
 pub fn choose(folder: &Folder, log: &Replayed, is_forced: bool) -> (Choice, Vec<(Candidate, String)>) {
     let mut rejected = Vec::new();
     let (mut chosen, mut is_unreadable) = (None, false);
@@ -115,31 +115,32 @@ fn without_state(folder: &Folder, log: &Replayed, damage: Damage) -> Choice {
     match folder.backend {
         Backend::Empty => Choice::Leader(damage),
         Backend::Unread => Choice::ReadBackend,
-        // The member began with this file, and a later checkpoint held more.
+        // `db` is only the member's initial state, and a later checkpoint superseded it.
         Backend::Read(Some(index)) if log.starts().any(|start| start.index > index) => Choice::Leader(damage),
-        // etcd may have made this state since: it must not be given up.
+        // etcd may have written `db` after our last checkpoint, so it must not be discarded.
         Backend::Read(_) => Choice::Nothing(damage),
     }
 }
 
-/// The index of a checkpoint that the only member of a cluster wrote, if its log ends before: the end of the log is lost.
+/// Detects a lost WAL tail in a single-member cluster: returns the index of a checkpoint beyond the WAL's last entry.
 pub fn lost_tail(folder: &Folder, log: &Replayed) -> Option<u64> {
     let (index, _) = folder.images.last_key_value().filter(|(index, _)| **index > log.last_index())?;
     let is_own = members_in_log(log) == [MemberId(log.metadata.node_id)];
     (is_own && log.starts().all(|start| start.index != *index)).then_some(*index)
 }
 
-/// The checkpoints that the log has marks for and the folder has files of, newest first.
+/// The checkpoints that have both a snapshot record in the WAL and files in the directory, newest first.
 fn candidates(folder: &Folder, log: &Replayed) -> impl Iterator<Item = Candidate> {
     let starts: BTreeMap<u64, Start> =
         log.starts().filter(|start| start.index > 0).map(|start| (start.index, start)).collect();
     let has_backend = folder.backend != Backend::Empty;
-    // The state that a member began with, restored or imported, is there without the small file beside it.
+    // A member's initial state, restored or imported, is in `db` and has no `.snap` file.
     let first = starts.keys().next().copied().filter(|_| has_backend);
     starts.into_values().rev().flat_map(move |start| {
         let has_image = folder.images.get(&start.index).copied();
         let in_image = has_image == Some(true) || (has_image.is_some() && !has_backend);
-        // A member writes its first state again to send it. That copy can be unfinished or damaged.
+        // A member copies its initial state to an image to send it to a peer. That copy can be incomplete or damaged,
+        // so `db` remains a candidate.
         let in_backend = first == Some(start.index) || (has_image == Some(false) && has_backend);
         let image = in_image.then_some(Candidate { start, is_backend: false });
         image.into_iter().chain(in_backend.then_some(Candidate { start, is_backend: true }))
@@ -159,7 +160,7 @@ mod tests {
 
     const ME: u64 = 1;
 
-    /// A log of term 1 with these entries, and marks at these indices, all of it committed.
+    /// A fully committed WAL of term 1 with the given entries, and snapshot records at the indexes in `marks`.
     fn log(entries: core::ops::RangeInclusive<u64>, marks: &[u64], voters: &[u64]) -> Replayed {
         let conf_state = ConfState { voters: voters.to_vec(), ..ConfState::default() };
         let mark = |index: &u64| walpb::Snapshot {
@@ -229,7 +230,7 @@ mod tests {
         folder.read.insert(20, unreadable());
         let behind = log(21..=40, &[20], &[1, 2, 3]);
         assert!(matches!(choose(&folder, &behind, false).0, Choice::Nothing(_)));
-        // A log that began anew behind the checkpoint holds nothing of what was committed.
+        // A WAL that was reset after the checkpoint has none of the committed entries.
         let mut empty = behind;
         empty.entries.clear();
         assert_eq!(choose(&folder, &empty, false).0, Choice::Short { reached: 0, commit: 40 });
@@ -239,7 +240,7 @@ mod tests {
     fn a_backend_file_is_given_up_only_if_a_later_checkpoint_held_more() {
         let log = log(31..=40, &[10, 30], &[1, 2, 3]);
         let mut folder = Folder { backend: Backend::Unread, ..folder(&[]) };
-        // The log does not go on behind the file, so it is no candidate.
+        // There is a gap between `db` and the WAL's first entry, so `db` is rejected.
         let (choice, rejected) = choose(&folder, &log, false);
         assert_eq!((choice, rejected.len()), (Choice::ReadBackend, 1));
         for (held, is_given_up) in [(Some(10), true), (Some(30), false), (None, false)] {

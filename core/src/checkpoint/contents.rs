@@ -1,4 +1,4 @@
-//! The rows of an image, by the buckets of etcd's backend.
+//! The rows of a checkpoint, grouped into the buckets of etcd's backend.
 use super::{LogPosition, View};
 use crate::{
     json,
@@ -10,7 +10,7 @@ use crate::{
 use alloc::{boxed::Box, format, string::String, vec::Vec};
 use detcd_proto::{Message, leasepb, raftpb::ConfState};
 
-/// Members store the version of the file's schema since this one.
+/// The first etcd version that stores the schema version in its backend.
 const FIRST_WITH_STORAGE_VERSION: Version = Version { major: 3, minor: 6, patch: 0 };
 const STORAGE_VERSION: &str = "storageVersion";
 
@@ -102,7 +102,7 @@ impl Row<'_> {
     }
 }
 
-/// Rows in order, each with its place.
+/// A bucket's rows in key order, each with its position in the bucket.
 pub type Rows<'a> = Box<dyn Iterator<Item = (usize, Row<'a>)> + 'a>;
 
 fn stored_lease(id: i64, lease: &Lease) -> leasepb::Lease {
@@ -111,11 +111,11 @@ fn stored_lease(id: i64, lease: &Lease) -> leasepb::Lease {
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A view by buckets. The rows of keys and leases are made on demand, the few others are held.
+/// A view as bbolt buckets. Key and lease rows are encoded on demand; the small remaining buckets are encoded up front.
 #[derive(Debug)]
 pub struct Contents {
     view: View,
-    /// The held rows by bucket; empty for keys and leases.
+    /// The encoded rows of each bucket; empty for the key and lease buckets.
     pairs: Vec<Pairs>,
 }
 
@@ -133,8 +133,7 @@ impl Contents {
         contents
     }
 
-    /// The rows of a bucket in order, from a place on, each with its place. Places whose rows are compacted are
-    /// skipped.
+    /// Iterates over a bucket's rows and their positions, starting at position `from`. Skips compacted rows.
     pub fn rows(&self, bucket: Bucket, from: usize) -> Rows<'_> {
         match bucket {
             Bucket::Key => {
@@ -166,7 +165,7 @@ impl Contents {
             Bucket::Alarm => alarms.iter().map(|alarm| (alarm.encode_to_vec(), Vec::new())).collect(),
             Bucket::Auth => {
                 let revision = pair("authRevision", &auth.revision().to_be_bytes());
-                // etcd writes this row when auth is enabled first.
+                // etcd writes the `authEnabled` row only once auth has been enabled.
                 auth.is_enabled().then(|| pair("authEnabled", &[1])).into_iter().chain([revision]).collect()
             }
             Bucket::AuthRoles => {
@@ -206,7 +205,7 @@ impl Contents {
             pair("term", &log_position.term.to_be_bytes()),
             pair("confState", conf_state_json(&log_position.conf_state).as_bytes()),
         ]);
-        // The image holds no compacted revision, so no compaction is unfinished.
+        // A checkpoint has no compacted revisions, so the scheduled compaction is always finished.
         let bound = self.view.keyspace.compact_revision();
         if bound >= 0 {
             for name in ["scheduledCompactRev", "finishedCompactRev"] {
@@ -221,7 +220,7 @@ impl Contents {
 }
 
 impl View {
-    /// The version of the file's schema: the cluster's, since 3.6.
+    /// The backend's schema version, which equals the cluster version. `None` before 3.6.
     pub fn storage_version(&self) -> Option<&str> {
         let text = self.cluster_version.as_deref()?;
         let is_stored = Version::parse(text).is_some_and(|version| version >= FIRST_WITH_STORAGE_VERSION);
@@ -233,7 +232,7 @@ fn pair(key: &str, value: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (key.as_bytes().to_vec(), value.to_vec())
 }
 
-/// As Go's encoder writes it: without empty lists, always with the flag.
+/// Encodes a `ConfState` as Go's JSON encoder does: empty lists are omitted, and `auto_leave` is always present.
 fn conf_state_json(state: &ConfState) -> String {
     let lists = [
         ("voters", &state.voters),

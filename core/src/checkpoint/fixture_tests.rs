@@ -1,4 +1,4 @@
-//! Files that real etcd members wrote, compared with what those members answered.
+//! Loads files written by real etcd members, and compares them with the state that the members reported.
 use super::{
     Inspector, LogPosition, adopt, new_cluster, snap,
     testing::{image, load, walk},
@@ -44,7 +44,7 @@ const FIXTURES: [Fixture; 4] = [
     },
 ];
 
-/// This version's line in the table of the members' answers.
+/// The fields of this etcd version's line in `expected.txt`, which lists what the real members reported.
 fn expected(version: &str) -> Vec<&'static str> {
     let table = include_str!("../../tests/data/wal/expected.txt");
     let line = table.lines().find(|line| line.split(' ').next() == Some(version));
@@ -147,8 +147,8 @@ fn a_snapshot_is_restored_as_a_new_cluster() {
     assert!(new_cluster(loaded, Vec::from([member(4)]), MemberId(4), Some(i64::MAX)).is_none());
 }
 
-/// `snapshot restore` of each etcd version writes such a log, and so did ours from the beginning. Nothing else in it
-/// shows that only the image has the state.
+/// A WAL written by `snapshot restore`, in any version of etcd or detcd, must be recognised by its shape. Nothing else
+/// in the WAL shows that the state exists only in the backend file.
 #[test]
 fn a_restored_log_is_recognised() {
     use crate::{SeededBugs, wal};
@@ -178,7 +178,7 @@ fn a_restored_log_is_recognised() {
     }
 }
 
-/// A stopped member's directory has its state, its log position and its identity.
+/// Importing a stopped etcd member's data directory preserves its state, log position and identity.
 #[test]
 fn a_real_members_directory_is_adopted() {
     use crate::{SeededBugs, wal};
@@ -213,7 +213,7 @@ fn a_real_members_directory_is_adopted() {
         let start = wal::Start { index: *index, term: *term };
         assert_eq!((new.starts().last(), new.check(start)), (Some(start), Ok(())), "{version}");
 
-        // A backend behind its log is brought up to it.
+        // If the backend lags behind the WAL, the import applies the missing entries.
         let mut early = load(db).expect("a sound file");
         let mut cut = log.clone();
         let beyond = log.hard_state.commit + 1;
@@ -270,7 +270,7 @@ fn real_files_have_a_log_position() {
         )
     };
     let text = |text: &str| Some(String::from(text));
-    // Before 3.5 a backend has only the index.
+    // Before etcd 3.5, a backend stores the consistent index, but no term or conf state.
     assert_eq!(log_position(0), (69, 0, 0, text("3.4.0"), None));
     assert_eq!(log_position(1), (70, 2, 1, text("3.5.0"), None));
     assert_eq!(log_position(2), (70, 2, 1, text("3.7.0"), text("3.7.0")));

@@ -1,4 +1,4 @@
-//! The hash of a whole backend, as etcd's Hash call answers it.
+//! The hash of the whole backend, as returned by etcd's Hash RPC.
 use super::{
     LogPosition, View,
     contents::{Bucket, Contents},
@@ -6,11 +6,11 @@ use super::{
 use crate::crc32c;
 use alloc::vec::Vec;
 
-/// Hashes a view in slices.
+/// Hashes a view incrementally.
 #[derive(Debug)]
 pub struct Hashing {
     contents: Contents,
-    /// The next bucket and the place in it. A bucket's name is hashed before its rows.
+    /// The index of the current bucket; `position` is its next row. A bucket's name is hashed before its rows.
     bucket: usize,
     place: usize,
     named: bool,
@@ -24,7 +24,7 @@ impl Hashing {
         Hashing { contents, bucket: 0, place: 0, named: false, sum: 0, scratch: Vec::new() }
     }
 
-    /// Visits about `budget` rows at most; the hash once none is left.
+    /// Hashes up to about `budget` rows. Returns the hash once all rows are done.
     pub fn step(&mut self, mut budget: usize) -> Option<u32> {
         while let Some(bucket) = Bucket::ALL.get(self.bucket).copied() {
             if !self.named {
@@ -55,7 +55,7 @@ impl Hashing {
     }
 }
 
-/// These rows differ between members that hold the same.
+/// Whether a meta row is excluded from the hash, because it can differ between members with equal state.
 fn is_left_out(meta_key: &[u8]) -> bool {
     matches!(meta_key, b"term" | b"consistent_index" | b"storageVersion")
 }

@@ -38,7 +38,7 @@ fn read_u64(file: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(file[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// The offset of the first branch: the root of the key bucket.
+/// The offset of the first branch page, which is the root of the key bucket.
 fn branch(file: &[u8]) -> usize {
     let pages = file.len() / PAGE;
     let page = (2..pages).find(|page| file[page * PAGE + 8] == 1).expect("there is a branch");
@@ -57,7 +57,7 @@ fn loops_and_pages_used_twice_are_rejected() {
         bad[branch + HEADER + 8..branch + HEADER + 16].copy_from_slice(&target.to_le_bytes());
         assert_eq!(load(&bad).expect_err("damaged").why, why);
     }
-    // The second child is the first once more.
+    // Point the branch's second child at the same page as its first.
     let mut bad = file.clone();
     let first = read_u64(&file, branch + HEADER + 8);
     let second = branch + HEADER + ELEMENT + 8;
@@ -96,7 +96,8 @@ fn pages_with_impossible_sizes_are_rejected() {
     let file = good();
     let leaf = 2 * PAGE;
     for (at, bytes) in [
-        // Count; length of the first key, length of the first value, its offset; overflow pages.
+        // Corrupt, in turn: the element count; the first element's key length, value length and offset; the overflow
+        // count; the flags; the page id.
         (10, &[0xff, 0xff][..]),
         (HEADER + 8, &[0xff, 0xff, 0xff, 0xff]),
         (HEADER + 12, &[0xff, 0xff, 0xff, 0xff]),
@@ -115,14 +116,14 @@ fn pages_with_impossible_sizes_are_rejected() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
-    /// Any change of a few bytes gives a state or an error.
+    /// Loading a file with a few corrupted bytes returns a state or an error, and never panics.
     #[test]
     fn changed_bytes_cause_no_panic(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>(), any::<bool>()), 1..20),
     ) {
         let mut file = good();
         for (at, byte, in_head) in changes {
-            // Most of a page is data; its structure is at the beginning.
+            // Bias the corruption towards the start of a page, where the headers are; the rest is mostly data.
             let at = at.index(file.len());
             let at = if in_head { at / PAGE * PAGE + at % 128 } else { at };
             file[at] = byte;

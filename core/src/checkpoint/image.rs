@@ -1,9 +1,8 @@
-//! Writes a view as one bbolt file, from its first page to its last.
+//! Writes a view sequentially as a bbolt file.
 //!
-//! One walk over the rows adds up their sizes and so assigns every page before the first is written. Each bucket's
-//! leaves come before the branches above them, and the root bucket comes last. A leaf takes overflow pages until
-//! little of it is padding. Small buckets are stored inline in the root bucket, as bbolt does. There are no free
-//! pages.
+//! A planning pass adds up the row sizes and assigns all page ids before anything is written. Each bucket's leaves
+//! precede its branches, and the root bucket comes last. A leaf grows into overflow pages until little of it is
+//! padding. Small buckets are inlined in the root bucket, as in bbolt. There are no free pages.
 use super::{
     LogPosition, View,
     contents::{Bucket, Contents, Row, Rows},
@@ -12,20 +11,20 @@ use super::{
 use crate::store::Packer;
 use alloc::{boxed::Box, vec::Vec};
 
-/// The number of meta pages at the beginning.
+/// The number of meta pages at the start of a bbolt file.
 const METAS: u64 = 2;
 
-/// At most one in this many bytes of a leaf is padding. With one row to a leaf, rows just above half a page or a whole
-/// page would double the image.
+/// Padding takes at most 1/`PADDING_DIVISOR` of a leaf. With one row per leaf, rows slightly larger than half a page or
+/// a whole page would double the file's size.
 pub const PADDING_ONE_IN: usize = 16;
 
-/// The file, written page by page.
+/// A checkpoint's bbolt file, encoded page by page.
 #[derive(Debug)]
 pub struct Image {
     contents: Contents,
-    /// The trees, in the order of their pages: the buckets that are not inline, then the root bucket.
+    /// The B+trees in file order: the non-inline buckets, then the root bucket.
     trees: Vec<Tree>,
-    /// The rows of the root bucket: names, and root pages or inline buckets.
+    /// The root bucket's rows: each bucket's name, and its root page id or inline content.
     root: Vec<(Vec<u8>, Vec<u8>)>,
     pages: u64,
     cursor: Cursor,
@@ -39,32 +38,32 @@ enum Cursor {
     End,
 }
 
-/// The pages of one bucket; `None` is the root bucket.
+/// The B+tree of one bucket. `bucket` is `None` for the root bucket.
 #[derive(Debug)]
 struct Tree {
     bucket: Option<Bucket>,
-    /// Leaves first; the last level has one node.
+    /// The tree's nodes by level, leaves first. The last level holds only the root.
     levels: Vec<Vec<Node>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Node {
     page: u64,
-    /// The number of pages after the first.
+    /// The number of overflow pages after the node's first page.
     overflow: u32,
-    /// The first row of a leaf, or the first child of a branch.
+    /// The position of a leaf's first row, or of a branch's first child.
     first: usize,
-    /// The number of rows or children.
+    /// The number of rows in a leaf, or of children in a branch.
     count: u16,
-    /// The length of the first key below, in bytes.
+    /// The length of the first key in this node's subtree, in bytes.
     key_len: u32,
 }
 
-/// Assigns the pages of an image: a walk over all rows, in slices.
+/// Lays out an image's pages in one incremental pass over all rows.
 #[derive(Debug)]
 pub struct Planning {
     image: Image,
-    /// The next bucket and the place in it.
+    /// The index of the current bucket; `position` is its next row.
     bucket: usize,
     place: usize,
     leaves: Level,
@@ -82,14 +81,14 @@ impl Planning {
         Planning { image, bucket: 0, place: 0, leaves: Level::new(METAS) }
     }
 
-    /// Replaces the version of the file's schema, which is the cluster's. `None`: without one, as before etcd 3.6. Call this
-    /// before the first step.
+    /// Overrides the schema version, which defaults to the cluster version. `None` omits it, as etcd did before 3.6.
+    /// Call this before the first step.
     pub fn with_storage_version(mut self, version: Option<&str>) -> Planning {
         self.image.contents.set_storage_version(version);
         self
     }
 
-    /// Visits about `budget` rows at most; false once none is left. Then call [`Planning::finish`].
+    /// Lays out up to about `budget` rows. Returns false once all rows are done; then call [`ImagePlanner::finish`].
     pub fn step(&mut self, mut budget: usize) -> bool {
         while let Some(bucket) = Bucket::ALL.get(self.bucket).copied() {
             let mut next = None;
@@ -131,7 +130,7 @@ impl Planning {
         (self.bucket, self.place) = (self.bucket + 1, 0);
     }
 
-    /// Panics before the last step.
+    /// Returns the planned image. Panics unless [`ImagePlanner::step`] has returned false.
     pub fn finish(self) -> Image {
         assert_eq!(self.bucket, Bucket::ALL.len(), "all rows were looked at");
         let mut image = self.image;
@@ -159,13 +158,13 @@ impl Image {
         self.pages * PAGE as u64
     }
 
-    /// Appends the next pages in file order: about as many as fit into `bytes_max`, but at least one. False after
-    /// the last page.
+    /// Appends the next pages in file order: about `bytes_max` bytes, but at least one page. Returns false if no page
+    /// was left.
     pub fn next(&mut self, bytes_max: usize, into: &mut Vec<u8>) -> bool {
         self.next_packed(bytes_max, into, None)
     }
 
-    /// Like [`Image::next`]. The packer learns where the file has the records.
+    /// Like [`Image::write_next`], and also reports each record's file offset to `packer`.
     pub fn next_packed(
         &mut self,
         bytes_max: usize,
@@ -217,7 +216,7 @@ impl Image {
         }
     }
 
-    /// Builds the branches above the leaves.
+    /// Builds the branch levels of a B+tree on top of `leaves`.
     fn tree(&mut self, bucket: Option<Bucket>, mut leaves: Level) -> Tree {
         leaves.close();
         leaves.nodes.shrink_to_fit();
@@ -283,7 +282,7 @@ impl Image {
         let start = into.len();
         Header { id, flags: page::LEAF, count, overflow }.write(into);
         let flags = if bucket.is_none() { IS_BUCKET } else { 0 };
-        // The elements come before the rows, whose sizes are known once they are written.
+        // Reserve space for the element headers. They precede the rows, but need the rows' encoded sizes.
         let mut element = into.len();
         into.resize(element + usize::from(count) * ELEMENT, 0);
         for (_, row) in self.rows(bucket, first).take(count.into()) {
@@ -344,7 +343,7 @@ impl Level {
         self.add(at, key, ELEMENT + key + value);
     }
 
-    /// Adds an entry of `bytes` bytes, its element included.
+    /// Adds an entry of `bytes` bytes, including its element header.
     fn add(&mut self, at: usize, key_len: usize, bytes: usize) {
         match &mut self.open {
             Some((node, size)) if takes(*size, bytes) => {
@@ -361,7 +360,7 @@ impl Level {
         }
     }
 
-    /// Ends the open page. A level without entries has one empty page.
+    /// Closes the open node and assigns its pages. A level without entries gets one empty page.
     fn close(&mut self) {
         let empty = Node { page: 0, overflow: 0, first: 0, count: 0, key_len: 0 };
         let (mut node, size) = self.open.take().unwrap_or((empty, HEADER));
@@ -373,7 +372,8 @@ impl Level {
     }
 }
 
-/// Whether a node of `size` bytes takes another entry: the entry fits its last page, or too much of it would be padding.
+/// Whether to append an entry to a node of `size` bytes: either the entry fits in the node's last page, or closing the
+/// node would leave too much padding.
 fn takes(size: usize, entry: usize) -> bool {
     let padding = size.next_multiple_of(PAGE) - size;
     entry <= padding || padding > size / PADDING_ONE_IN

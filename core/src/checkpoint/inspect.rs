@@ -1,4 +1,4 @@
-//! The report of `etcdutl` on a file: the hash of its rows as stored, and the state in it.
+//! Inspects a backend file for `etcdutl`: hashes its rows as stored, and loads its state.
 use super::{Damage, Loaded, Loading, Sink, Walk};
 use crate::{SeededBugs, crc32c, store::parse_revision};
 
@@ -8,7 +8,7 @@ pub struct Inspected {
     pub hash: u32,
     /// The revision of the last change, 0 if there is none.
     pub revision: i64,
-    /// The length of all pages, free ones included, in bytes.
+    /// The size of all pages in bytes, including free pages.
     pub size: u64,
     /// The file has buckets or metadata that this server does not know.
     pub has_unknown_data: bool,

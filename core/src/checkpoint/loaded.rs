@@ -1,4 +1,4 @@
-//! Turns the rows of an image into a state.
+//! Builds the replicated state from the rows of a bbolt file.
 #![deny(clippy::indexing_slicing)]
 use super::{INDEX_MAX, LogPosition, Sink, View, contents::Bucket};
 use crate::{
@@ -23,8 +23,8 @@ const TTL_MAX: i64 = 9_000_000_000;
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub view: View,
-    /// Parts that the file lacks are zero: up to etcd 3.4 it has only the index, and in 3.5 no configuration
-    /// before its first change.
+    /// Fields of the log position that the file lacks are zero: etcd up to 3.4 stores only the index, and 3.5 stores no
+    /// conf state before the first conf change.
     pub log_position: LogPosition,
     /// The version of the file's schema, `X.Y.0`; stored since etcd 3.6.
     pub storage_version: Option<String>,
@@ -33,7 +33,7 @@ pub struct Loaded {
 #[derive(Debug)]
 pub struct Loading {
     bucket: Option<Bucket>,
-    /// The buckets of the file, empty ones included.
+    /// The buckets found in the file, including empty buckets.
     buckets: BTreeSet<Bucket>,
     pub(super) keyspace: Restoring,
     scheduled: Option<i64>,
@@ -50,7 +50,7 @@ pub struct Loading {
     downgrade: Option<Arc<String>>,
     log_position: LogPosition,
     storage_version: Option<String>,
-    /// A row of metadata is unknown.
+    /// Whether the meta bucket has an unknown key.
     has_unknown_data: bool,
 }
 
@@ -95,12 +95,12 @@ impl Loading {
         }
         let keyspace = self.keyspace.finish(self.scheduled, self.finished)?;
         for record in keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0) {
-            // Keys keep the id of a lease that no longer exists.
+            // A key can refer to a lease that no longer exists, so attaching may fail.
             self.leases.attach(record.lease(), record.key());
         }
         let auth = auth::Table::restored(
             self.auth_enabled,
-            // A table begins with revision 1, whether that was written or not.
+            // The auth revision starts at 1, even if the file does not store it.
             self.auth_revision.max(1),
             self.users,
             self.roles,
@@ -151,7 +151,7 @@ impl Loading {
             b"scheduledCompactRev" => self.scheduled = revision()?,
             b"finishedCompactRev" => self.finished = revision()?,
             b"storageVersion" => self.storage_version = Some(text(value)?),
-            // Other versions may store more.
+            // Other etcd versions may store additional meta keys.
             _ => self.has_unknown_data = true,
         }
         Ok(())
@@ -202,7 +202,7 @@ impl AsMut<Loading> for Loading {
 
 impl Sink for Loading {
     fn enter(&mut self, bucket: &[u8]) -> bool {
-        // Other versions may have buckets of their own.
+        // Skip unknown buckets, which other etcd versions may have.
         self.bucket = Bucket::named(bucket);
         self.buckets.extend(self.bucket);
         self.bucket.is_some()

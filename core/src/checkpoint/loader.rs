@@ -1,7 +1,7 @@
-//! Reads a bbolt file without I/O: the caller asks for the next range of bytes and supplies it.
+//! A sans-I/O bbolt reader: it names the next byte range, and the caller supplies the bytes.
 //!
-//! The file is not trusted. Every page number is checked against the file's length and no page is visited twice, so a
-//! file cannot cause endless loops, nor cost more time or memory than its length allows. Keys must ascend.
+//! The file is untrusted. Every page id is bounds-checked and no page is visited twice, so time and memory are bounded
+//! by the file's length. Keys must be in ascending order.
 #![deny(clippy::indexing_slicing)]
 use super::{
     Loaded, Loading,
@@ -14,12 +14,12 @@ use crate::{
 use alloc::{collections::VecDeque, vec, vec::Vec};
 use core::fmt;
 
-/// The page sizes that bbolt may use, as powers of two.
+/// The base-2 logarithms of the page sizes that bbolt may use.
 const PAGE_SIZES: core::ops::RangeInclusive<u32> = 9..=24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The page that shows the damage.
+    /// The id of the page in which the corruption was found.
     pub page: u64,
     pub why: &'static str,
 }
@@ -34,25 +34,26 @@ impl core::error::Error for Damage {}
 
 /// Receives the buckets in the order of their names, each followed by its rows in the order of their keys.
 pub trait Sink {
-    /// False skips the rows of this bucket.
+    /// Called at the start of each bucket. Return false to skip its rows.
     fn enter(&mut self, bucket: &[u8]) -> bool;
-    /// An error ends the walk.
+    /// Called for each row. An error aborts the walk.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str>;
-    /// Like `row`, for a row whose value has this offset in the file.
+    /// Like `visit_row`, with the file offset of the row's value.
     fn row_at(&mut self, key: &[u8], value: &[u8], _offset: u64) -> Result<(), &'static str> {
         self.row(key, value)
     }
 }
 
-/// A walk through all pages in use: supply the bytes that [`Walk::wants`] names until it wants none.
+/// Walks all reachable pages of a bbolt file. Supply the bytes that [`PageWalker::next_read`] requests until it returns
+/// `None`.
 #[derive(Debug)]
 pub struct Walk<S> {
     file_len: u64,
     step: Step,
     page_size: u64,
-    /// The transaction of the meta page in use. The greater one counts.
+    /// The transaction id of the active meta page, which is the valid meta page with the higher id.
     transaction: u64,
-    /// Pages from here on are not in use.
+    /// The high-water mark: page ids at or above it are not in use.
     high_water: u64,
     /// One bit per visited page.
     visited: Vec<u64>,
@@ -60,12 +61,12 @@ pub struct Walk<S> {
     stack: Vec<Visit>,
     /// Buckets still to visit, in the order of their names.
     buckets: VecDeque<(Vec<u8>, Content)>,
-    /// The root bucket was read.
+    /// Whether the walk has finished the root bucket and entered a named bucket.
     in_bucket: bool,
-    /// The greatest key of this bucket so far; empty before the first.
+    /// The last key seen in the current bucket; empty before its first row.
     last_key: Vec<u8>,
     want: (u64, usize),
-    /// A read starts with one page and doubles up to this length as long as the wanted pages follow each other.
+    /// The readahead limit. Reads start at one page and double up to this size while access is sequential.
     read_bytes_max: usize,
     sink: S,
 }
@@ -74,7 +75,7 @@ pub type Loader = Walk<Loading>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Reading the first meta page, or looking for the second where pages of `1 << n` bytes would put it.
+    /// Reading the first meta page. `SecondMeta(n)` probes for the second meta page, assuming a page size of `1 << n`.
     FirstMeta,
     SecondMeta(u32),
     Pages,
@@ -85,14 +86,14 @@ enum Step {
 #[derive(Debug)]
 enum Content {
     Root(u64),
-    /// A leaf inside the root bucket.
+    /// A leaf page stored inline in the root bucket.
     Inline(Vec<u8>),
 }
 
 #[derive(Debug)]
 struct Visit {
     page: u64,
-    /// The parent's key for this page: no key below is smaller.
+    /// The parent's separator key for this page: a lower bound for all keys in its subtree.
     lower: Vec<u8>,
 }
 
@@ -104,7 +105,7 @@ impl Loader {
         Walk::through(file_len, Loading::new(file_len, bugs))
     }
 
-    /// Reads at most this many bytes at once, and at least a page.
+    /// Limits each read to `bytes_max` bytes, but to no less than a page.
     pub fn with_reads(self, bytes_max: usize) -> Loader {
         Loader { read_bytes_max: bytes_max, ..self }
     }
@@ -115,19 +116,22 @@ impl Loader {
 }
 
 impl<S: AsMut<Loading>> Walk<S> {
-    /// Leaves values in `image`, the same file mapped into memory, instead of copying them: `all`, or the large ones.
+    /// Borrows values from `image`, an mmap of the same file, instead of copying them. Borrows only large values unless
+    /// `includes_small_values` is set.
     pub fn with_image(mut self, image: MappedFile, all: bool) -> Self {
         self.sink.as_mut().keyspace.map(image, all);
         self
     }
 
-    /// Takes at most this much memory, in bytes. The caller must ask for the [`Walk::excess`] before it finishes.
+    /// Limits the loaded state to `memory` bytes. The caller must check [`PageWalker::heap_if_over_limit`] before it
+    /// calls `finish`.
     pub fn within(mut self, memory: Option<u64>) -> Self {
         self.sink.as_mut().keyspace.limit_memory(memory);
         self
     }
 
-    /// The memory of a state that did not fit. Every row was checked, but the result lacks keys and leases.
+    /// The memory that the state needs, if that exceeded the limit. Every row was still validated, but the result lacks
+    /// keys and leases.
     pub fn excess(&mut self) -> Option<Heap> {
         self.sink.as_mut().keyspace.excess()
     }
@@ -152,17 +156,17 @@ impl<S: Sink> Walk<S> {
         }
     }
 
-    /// The length of all pages, free ones included, in bytes; 0 before the metadata is read.
+    /// The size of all pages in bytes, including free pages; 0 until a meta page has been read.
     pub fn size(&self) -> u64 {
         self.high_water.saturating_mul(self.page_size)
     }
 
-    /// The number of the last transaction committed to the file.
+    /// The id of the last transaction committed to the file.
     pub fn transaction(&self) -> u64 {
         self.transaction
     }
 
-    /// Fails before the end of the walk.
+    /// Returns the sink, or an error if the walk is incomplete.
     pub fn into_sink(self) -> Result<S, Damage> {
         if self.step == Step::Done {
             Ok(self.sink)
@@ -178,7 +182,7 @@ impl<S: Sink> Walk<S> {
         (self.step != Step::Done).then(|| (offset, len.min(usize::try_from(left).unwrap_or(usize::MAX))))
     }
 
-    /// Takes the wanted bytes. Fewer bytes mean a truncated file.
+    /// Consumes the bytes that [`PageWalker::next_read`] requested. A short read means that the file is truncated.
     pub fn give(&mut self, bytes: &[u8]) -> Result<(), Damage> {
         match self.step {
             Step::FirstMeta | Step::SecondMeta(_) => self.metadata(bytes),
@@ -213,7 +217,7 @@ impl<S: Sink> Walk<S> {
             (Step::SecondMeta(bits), found) => {
                 let second = found.filter(|second| second.page_size.ilog2() == bits);
                 match second {
-                    // Of two sound meta pages the later one counts; the first is in use already.
+                    // If both meta pages are valid, the higher transaction id wins. The first page is already active.
                     Some(second) if self.page_size == 0 || second.transaction > self.transaction => {
                         self.begin(second);
                     }
@@ -241,7 +245,7 @@ impl<S: Sink> Walk<S> {
         self.stack = vec![Visit { page: meta.root, lower: Vec::new() }];
     }
 
-    /// Starts the walk once the metadata is known.
+    /// Starts walking the trees once a meta page has been chosen.
     fn enter(&mut self) -> Result<(), Damage> {
         let pages = self.file_len / self.page_size;
         if self.high_water > pages {
@@ -260,7 +264,7 @@ impl<S: Sink> Walk<S> {
         self.page_size as usize
     }
 
-    /// Chooses the next read: longer than the last one if it follows it, else one page.
+    /// Plans the next read: twice the previous length if access is sequential, otherwise one page.
     fn look_ahead(&mut self) {
         let Some(visit) = self.stack.last() else {
             self.step = Step::Done;
@@ -277,7 +281,7 @@ impl<S: Sink> Walk<S> {
         self.want = (offset, len);
     }
 
-    /// Visits pages as long as they are within these bytes.
+    /// Visits pending pages until the next page is not contained in `bytes`.
     fn pages(&mut self, bytes: &[u8]) -> Result<(), Damage> {
         let (start, wanted) = self.want;
         loop {
@@ -380,7 +384,7 @@ impl<S: Sink> Walk<S> {
         Ok(())
     }
 
-    /// Keys ascend from page to page, and none is below its parent's key.
+    /// Checks that keys ascend across pages, and that no key is below its parent's separator key.
     fn in_order(&mut self, key: &[u8], lower: &[u8]) -> Result<(), &'static str> {
         if *key <= self.last_key[..] || *key < *lower {
             return Err("keys out of order");
@@ -396,7 +400,7 @@ impl<S: Sink> Walk<S> {
                 self.stack.push(Visit { page, lower: Vec::new() });
                 Ok(())
             }
-            // An inline bucket has no page of its own to name.
+            // An inline bucket has no page id, so errors report page 0.
             Content::Inline(page) => self.inline(&page).map_err(|why| Damage { page: 0, why }),
         }
     }

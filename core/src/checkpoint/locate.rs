@@ -1,14 +1,14 @@
-//! Reads the log position of a backend file, and none of its keys.
+//! Reads the log position of a backend file without loading its keys.
 use super::{Damage, INDEX_MAX, Sink, Walk, page::u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// The last entry applied to it, 0 for none.
+    /// The index of the last entry applied to the backend; 0 if there is none.
     pub index: u64,
     /// The term of the last applied entry; 0 if the file lacks it, as before etcd 3.5.
     pub term: u64,
-    /// The file was changed after it was written: a running etcd commits transactions to it, and
-    /// [`Image`](super::Image) writes it once.
+    /// Whether the file was modified after its creation. A running etcd commits transactions to it, whereas
+    /// [`Image`](super::Image) writes it only once.
     pub is_changed: bool,
 }
 
@@ -42,7 +42,7 @@ impl Locator {
     }
 
     pub fn finish(self) -> Result<Located, Damage> {
-        // A new file has the transactions 0 and 1 on its two meta pages.
+        // A new bbolt file has transaction ids 0 and 1 in its two meta pages.
         let is_changed = self.transaction() > 1;
         let Locating { index, term } = self.into_sink()?;
         Ok(Located { index, term, is_changed })

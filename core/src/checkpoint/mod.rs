@@ -1,15 +1,15 @@
-//! Checkpoints: a [`View`] as the backend file that etcd keeps (bbolt), written and read back as bytes. The driver
-//! opens the files.
+//! Checkpoints: encodes a [`View`] as an image, a bbolt file in the format of etcd's backend, and decodes it. The
+//! driver does the I/O.
 //!
-//! - `image` writes one file from its first page to its last; `contents` lists its rows.
-//! - `loader` reads any such file, etcd's too, and checks its structure; `loaded` turns the rows into a state.
-//! - `sums` verifies a checkpoint: it has the checksums by which flipped bits are noticed.
-//! - [`snap`] is the small file that gives an image's place in the log.
-//! - `new_cluster` restores a snapshot as a new cluster, `adopt` takes over etcd's data directory, `salvage` saves
-//!   what damage has left, `replay` applies entries to a loaded state.
+//! - `image` writes the file sequentially; `contents` lists its rows.
+//! - `loader` reads and validates any such file, including etcd's; `loaded` builds the state from the rows.
+//! - `sums` has the block checksums that detect bit flips.
+//! - [`snap`] is etcd's `.snap` file, which records an image's log position.
+//! - `new_cluster` restores a snapshot as a new cluster, `adopt` imports etcd's data directory, `salvage` recovers a
+//!   damaged member's data, and `replay` applies entries to a loaded state.
 //!
-//! An image depends on the applied entries alone: members with the same applied index write the same pairs, however
-//! far each is with removing compacted revisions.
+//! An image depends only on the applied entries: members with the same applied index write the same rows, regardless of
+//! their progress in physical compaction.
 mod adopt;
 pub mod choose;
 mod contents;
@@ -62,5 +62,5 @@ impl LogPosition {
     }
 }
 
-/// No log comes near this index or term, and adding to it cannot overflow.
+/// The largest index or term accepted from a file. No real log comes near it, and adding to it cannot overflow.
 const INDEX_MAX: u64 = 1 << 62;

@@ -9,19 +9,19 @@ use detcd_proto::{
     walpb,
 };
 
-/// The files of a member before its first start, besides the image.
+/// The files that a member needs for its first start, apart from the bbolt image.
 pub struct MemberFiles {
     pub view: View,
     pub log_position: LogPosition,
-    /// Name and bytes of the log's only segment.
+    /// The name and content of the only WAL segment.
     pub segment: (wal::SegmentName, Bytes),
-    /// Name and bytes of the small file beside the image. A member at index 0 needs neither.
+    /// The name and content of the `.snap` file. A member at index 0 needs neither this file nor an image.
     pub snap: (String, Vec<u8>),
 }
 
-/// `members` are those of the new cluster, `me` among them. `skip` raises the revision by so much and compacts
-/// everything before it, so that no client mistakes new revisions for those it saw of the old cluster. None if there
-/// are no such revisions.
+/// Builds the initial files of `me`, one of the new cluster's `members`. `revision_bump` raises the revision and
+/// compacts all earlier revisions, so that clients cannot confuse new revisions with the old cluster's. Returns `None`
+/// if the bump is out of range.
 pub fn new_cluster(
     loaded: Loaded,
     mut members: Vec<Member>,
@@ -46,7 +46,7 @@ pub fn new_cluster(
 
     let metadata = Metadata { node_id: me.0, cluster_id: cluster.0 };
     let mut log = wal::Writer::create(&metadata, u64::MAX);
-    // The vote marks the log as a restored one: see [`wal::Replayed::restored`].
+    // The vote identifies the WAL as restored from a snapshot: see [`wal::Replayed::restored`].
     let vote = ids.first().copied().unwrap_or_default();
     log.save(&entries, Some(&HardState { term, vote, commit: index }));
     log.mark(&walpb::Snapshot { index, term, conf_state: Some(log_position.conf_state.clone()) });

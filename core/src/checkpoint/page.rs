@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 pub const PAGE: usize = 4096;
 /// The header of a page: id u64, flags u16, count u16, overflow pages u32.
 pub const HEADER: usize = 16;
-/// The element of an entry in a leaf or branch, in bytes.
+/// The size of an element header in a leaf or branch page, in bytes.
 pub const ELEMENT: usize = 16;
-/// A meta page without its header, in bytes.
+/// The size of a meta page's fields, without the page header, in bytes.
 pub const META: usize = 64;
-/// The value of a bucket: root page and sequence.
+/// The size of a bucket header (root page id and sequence), in bytes.
 pub const BUCKET: usize = 16;
 /// A bucket whose only page would be no longer than this is stored inline.
 pub const INLINE_MAX: usize = PAGE / 4;
@@ -23,7 +23,7 @@ pub const IS_BUCKET: u32 = 0x01;
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
-/// The list of free pages is not stored; readers find them by a scan.
+/// The freelist page id that means "not stored": readers find the free pages by a scan.
 const NO_FREELIST: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ impl Header {
     }
 }
 
-/// Names the root of the file's trees.
+/// A bbolt meta page, which points to the root bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Meta {
     pub page_size: u32,
@@ -64,7 +64,7 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// Writes a whole page, 0 or 1, with its header.
+    /// Writes meta page 0 or 1 in full, including its header.
     pub fn write(self, page: u64, out: &mut Vec<u8>) {
         let start = out.len();
         Header { id: page, flags: META_FLAG, count: 0, overflow: 0 }.write(out);
@@ -81,7 +81,7 @@ impl Meta {
         out.resize(start + PAGE, 0);
     }
 
-    /// Returns `None` if this is no sound meta page.
+    /// Parses a meta page. Returns `None` if it is truncated, or its magic, version or checksum is wrong.
     pub fn read(page: &[u8]) -> Option<Meta> {
         let meta = page.get(HEADER..HEADER + META)?;
         let (summed, sum) = meta.split_at_checked(META - 8)?;
@@ -96,7 +96,7 @@ impl Meta {
     }
 }
 
-/// The entries of a leaf or branch.
+/// The elements of a leaf or branch page.
 pub struct Elements<'a> {
     page: &'a [u8],
     count: usize,
@@ -130,7 +130,8 @@ impl<'a> Elements<'a> {
             _ => return Err("neither leaf nor branch"),
         };
         let elements = Elements { page, count: header.count.into(), is_leaf };
-        // Entries do not overlap, so a small page cannot stand for a lot of data.
+        // The entries' total size must fit in the page. Otherwise overlapping entries could expand a small page into a
+        // lot of data.
         let mut left = page.len().checked_sub(HEADER).ok_or("a page that is cut off")?;
         for at in 0..elements.count {
             let (key, value) = elements.sizes(at).ok_or("more entries than fit")?;

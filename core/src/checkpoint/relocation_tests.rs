@@ -1,4 +1,4 @@
-//! Values that move between heap and files stay what they are, and leave nothing behind.
+//! Moving values between the heap and mmapped files must preserve them and leak no file.
 use super::{Image, Loader, LogPosition, View, adopt::permissive_config, testing::walk};
 use crate::{
     KeyRange, SeededBugs,
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use detcd_proto::etcdserverpb::Metadata;
 use proptest::prelude::*;
 
-/// A mapped file that knows whether it is still in use.
+/// A fake mmap whose reference count shows whether it is still in use.
 struct Mapped {
     file: Vec<u8>,
     _in_use: Arc<()>,
@@ -33,13 +33,13 @@ enum Op {
         back: i64,
     },
     CompactStep(usize),
-    /// Freezes the state for a checkpoint.
+    /// Captures the keyspace for a checkpoint.
     Take,
-    /// The checkpoint is written. `all`: small values become cold, too.
+    /// Completes the checkpoint. With `all`, small values move to the file as well.
     Done {
         all: bool,
     },
-    /// Freezes the state for a spill file.
+    /// Captures the keyspace for a spill file.
     BeginSpill,
     Spilled,
     KeepLive(bool),
@@ -47,9 +47,9 @@ enum Op {
     Restart {
         all: bool,
     },
-    /// Enough records in a row for blocks whose heads are shared.
+    /// Puts enough consecutive records to fill blocks whose metadata is shared between checkpoints.
     Fill(u8),
-    /// Enough versions of a key for runs.
+    /// Overwrites a key often enough for its versions to be stored as runs.
     Overwrite(u8, usize),
     DeleteAll,
 }
@@ -75,7 +75,8 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Some keys are long enough to be shared, and one for a length of its own in the head.
+/// Builds a test key. Some keys are long enough to be shared, and key 13 needs a separate length field in the record's
+/// metadata.
 fn name(key: u8) -> Vec<u8> {
     let padding = if key == 13 { 200 } else { 30 * usize::from((10..20).contains(&key)) };
     [vec![b'k', key], vec![b'-'; padding]].concat()
@@ -96,7 +97,7 @@ fn past(store: &Store) -> Vec<(usize, Vec<&Record>)> {
 
 struct World {
     store: Store,
-    /// The same without relocations.
+    /// A reference store that gets the same operations but never relocates values.
     copying: Store,
     taken: Option<Keyspace>,
     spilling: Option<Keyspace>,
@@ -175,7 +176,7 @@ impl World {
                     Loader::new(file.len() as u64, SeededBugs::NONE).with_image(file.clone().into(), all);
                 let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
                 self.store = Store::from_keyspace(loaded.view.keyspace, self.store.bugs);
-                // A restart forgets the hashes of compactions, and what they had still to remove.
+                // A restart drops the compaction hashes and the records that compaction had yet to remove.
                 while !self.copying.compact_step(usize::MAX) {}
                 self.copying =
                     Store::from_keyspace(self.copying.keyspace().without_hashes(), SeededBugs::NONE);
@@ -234,7 +235,8 @@ proptest! {
             world.run(op);
             prop_assert!(!world.differs());
         }
-        // Without readers and compactions, only the newest file is in use, and no value that it should have is elsewhere.
+        // With no readers or compactions left, only the newest file is in use, and it holds every value that should be
+        // on disk.
         while !world.store.compact_step(usize::MAX) {}
         world.run(Op::MoveStep(Holder::Spill, usize::MAX));
         world.run(Op::Take);
@@ -250,7 +252,8 @@ proptest! {
     }
 }
 
-/// Whether values change that move to a checkpoint of three, of which the first was compacted meanwhile.
+/// Checkpoints three records and compacts the first before the values move to the file. Returns whether that corrupted
+/// any value.
 fn compaction_confuses(bugs: SeededBugs) -> bool {
     let mut world = World::new(bugs);
     let put = |key| Op::Put { key, len: 3_000 };
@@ -273,7 +276,8 @@ fn values_moved_in_order_are_confused() {
     assert!(compaction_confuses(SeededBugs::only(crate::SeededBug::ValuesMovedInOrder)));
 }
 
-/// The value of a small part of an entry does not keep the entry in memory; that of most of it does.
+/// A value shares its log entry's buffer only if it makes up most of the entry, so that a small value cannot pin a
+/// large entry.
 #[test]
 fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     let entry = Bytes::from(vec![7; 10_000]);
@@ -289,11 +293,11 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
 }
 
-/// A world with a small value, and its checkpoint, sound and with a flipped bit in the value.
+/// A test world with a small value, and two copies of its checkpoint: intact, and with a bit flipped in that value.
 fn world_with_changed_file() -> (World, Packer, Bytes, Bytes) {
     let mut world = World::new(SeededBugs::NONE);
     world.store.begin().put(b"k\x01", b"sound", 0);
-    // A smaller keyspace would have no page of its own.
+    // Adds enough data that the key bucket is not stored inline.
     world.store.begin().put(b"other", &[7; 1_500], 0);
     let (file, packer) = world.file(world.store.keyspace().clone(), true);
     let mut changed = file.to_vec();
@@ -336,7 +340,7 @@ fn a_changed_value_can_be_overwritten() {
     assert_eq!(store.keyspace().get(b"k\x01", 0).map(Record::value), Some(&b"new"[..]));
 }
 
-/// The disk must not hold up the core, which compacts, nor a corruption check.
+/// Hashing must not read values from disk, which would block the core during compaction and stall corruption checks.
 #[test]
 fn hashes_read_no_cold_value() {
     let (mut cold, mut hot) = (store_with_changed_value(), world_with_changed_file().0.store);

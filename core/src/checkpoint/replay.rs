@@ -25,7 +25,7 @@ impl Replay {
         Replay { state, log_position: loaded.log_position }
     }
 
-    /// Sets the two settings of a member on which the effect of an entry depends.
+    /// Sets the two member settings that affect the result of applying an entry.
     pub fn configure(&mut self, lease_ttl_min: i64, learner_limits: Vec<LearnerLimit>) {
         self.state.set_lease_ttl_min(lease_ttl_min);
         self.state.members.remember_limits(learner_limits);
@@ -44,7 +44,7 @@ impl Replay {
         self.state.store.keyspace()
     }
 
-    /// Replaces hot records by these.
+    /// Replaces records on the heap with their file-backed copies in `cold`.
     pub fn relocate(&mut self, cold: ColdRecords) {
         self.state.store.relocate(Holder::Spill, cold, Relocating { visits: 0, keeps_live: false });
         self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);

@@ -1,4 +1,4 @@
-//! Every state that requests can lead to is read back from its image unchanged.
+//! Every reachable state must survive a round trip through a checkpoint unchanged.
 use super::{
     Hashing, Loaded, LogPosition, Sink, Walk,
     testing::{image, load, walk},
@@ -57,7 +57,7 @@ impl World {
         self.entry(1, ConfChange { id: 1, r#type: kind, node_id: id, context }.encode_to_vec());
     }
 
-    /// One request of any kind; `a` and `b` choose its arguments.
+    /// Applies the request that `kind` selects; `a` and `b` choose its arguments.
     fn step(&mut self, kind: u8, a: u8, b: u16) {
         let key = vec![b'k', a % 7];
         let value = vec![b as u8; usize::from(if b.is_multiple_of(50) { b } else { b % 40 })];
@@ -159,12 +159,12 @@ fn config() -> Config {
     Config::new(member(1), ClusterId(9), Vec::new())
 }
 
-/// Every part of a view, as text.
+/// Dumps every part of a view to a string, for comparison.
 fn described(view: &View) -> String {
     let keyspace = view.keyspace.without_hashes();
     let mut out = format!("{keyspace:?} {}\n", keyspace.bytes_total());
     let readable = keyspace.compact_revision().max(0)..=keyspace.revision();
-    // Some of many revisions: each costs a walk over all changes.
+    // Sample the revisions, because hashing each revision scans all changes.
     let step = usize::try_from(keyspace.revision() / 50).expect("not negative") + 1;
     for revision in readable.step_by(step) {
         out += &format!("{revision}: {:?}\n", keyspace.hash_kv(revision));
@@ -185,7 +185,7 @@ fn hash(view: &View, log_position: &LogPosition, budget: usize) -> u32 {
     }
 }
 
-/// Computes the same hash from the rows of a file.
+/// Computes the backend hash from a file's rows, to cross-check `BackendHasher`.
 struct Summing {
     sum: u32,
     in_meta: bool,
@@ -217,7 +217,7 @@ fn check(mut world: World) {
     let summed = summed.and_then(Walk::into_sink).expect("our own file").sum;
     assert_eq!(hash(&view, &log_position, 3), summed);
     assert_eq!(hash(&again, &log_position, usize::MAX), summed);
-    // The image has no records that compaction was still to remove.
+    // The image omits compacted records, so finish the physical compaction before comparing.
     while !world.state.store.compact_step(usize::MAX) {}
     let view = world.state.view();
     assert_eq!(described(&State::from_view(&config(), again.clone()).view()), described(&view));
@@ -230,8 +230,7 @@ fn an_empty_state_survives_the_round_trip() {
     check(World::new());
 }
 
-/// Needs leaves, branches above them and branches above those: a leaf holds some thirty of these records, a branch some
-/// hundred leaves.
+/// Exercises a three-level B+tree: a leaf holds about thirty of these records, and a branch about a hundred leaves.
 #[test]
 fn many_and_large_values_survive_the_round_trip() {
     let mut world = World::new();
@@ -303,7 +302,7 @@ fn an_interrupted_compaction_continues_after_loading() {
     assert_eq!(revision_key(30).len(), 17);
 }
 
-/// A restore that skips revisions leaves a row without a pair, and everything below compacted.
+/// A restore with a revision bump leaves a row without a key-value pair, and compacts all earlier revisions.
 #[test]
 fn a_row_without_a_pair_only_takes_up_its_revision() {
     use crate::{

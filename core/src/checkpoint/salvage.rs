@@ -1,4 +1,4 @@
-//! Saves what is left of a member with a damaged log.
+//! Recovers as much state as possible from a member with a damaged WAL.
 use super::{
     Loaded, LogPosition, View,
     adopt::{apply_entries, permissive_config},
@@ -21,25 +21,25 @@ use detcd_proto::{
 pub struct SalvageOptions {
     /// Stop before the first lost entry, in a state that once existed.
     pub until_lost: bool,
-    /// Also apply records that cannot be proven to be this member's.
+    /// Also apply WAL records that cannot be proven to belong to this member.
     pub apply_unverified: bool,
     /// The highest index in the name of a snapshot file, readable or not.
     pub named_index: u64,
     pub bugs: SeededBugs,
 }
 
-/// Everything that a damaged member still has.
+/// The state recovered from a damaged member.
 #[derive(Debug)]
 pub struct Salvaged {
     pub view: View,
     pub log_position: LogPosition,
     pub account: Account,
-    /// The number of `account.kept` that are in `view`: all, except with `until_lost`.
+    /// The number of recovered entries that were applied to `view`: all of them, unless `stop_at_first_loss` is set.
     pub applied: usize,
 }
 
-/// Applies the entries of the WAL that the checkpoint lacks. Entries need not be marked as committed: a single member may
-/// have acknowledged them before the mark was written. None if there are neither entries nor a checkpoint.
+/// Applies the WAL entries that follow the checkpoint, even beyond the stored commit index: a sole member may have
+/// acknowledged them before it persisted that index. Returns `None` if there are neither entries nor a checkpoint.
 pub fn salvage(
     loaded: Option<Loaded>,
     segments: &[(SegmentName, Bytes)],
@@ -67,7 +67,7 @@ pub fn salvage(
     state.members.remember_limits(account.learner_limits.clone());
     let (adjoining, rest) = account.kept[..applied].split_at(whole);
     apply_entries(&mut state, &mut log_position, adjoining.iter())?;
-    // Changes of the members build on each other, and a restored cluster gets new members in any case.
+    // Skip membership changes after a gap: they build on each other, and a restored cluster gets new members anyway.
     apply_entries(&mut state, &mut log_position, rest.iter().filter(|entry| !changes_members(entry)))?;
     if let Some(last) = rest.last() {
         (log_position.index, log_position.term) = (last.index, last.term);
@@ -88,12 +88,12 @@ fn changes_members(entry: &Entry) -> bool {
         }
 }
 
-/// The members at the end of the log, as far as the log shows.
+/// The members as of the WAL's last entry, derived from the WAL alone.
 pub fn members_in_log(log: &Replayed) -> Vec<MemberId> {
     membership_told(log).all()
 }
 
-/// The voters at the end of the log, as far as the log shows.
+/// The voters as of the WAL's last entry, derived from the WAL alone.
 pub fn voters_in_log(log: &Replayed) -> Vec<MemberId> {
     membership_told(log).all_voters()
 }

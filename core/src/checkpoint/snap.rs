@@ -1,5 +1,5 @@
-//! The small snapshot file beside an image: the image's place in the log, and the members as etcd's v2 store has
-//! them. The same message opens a snapshot transfer.
+//! etcd's `.snap` file: a checkpoint's log position, and the membership in the format of etcd's v2 store. The same
+//! message starts a snapshot transfer.
 use super::{INDEX_MAX, LogPosition, View};
 use crate::{
     Member, MemberId, crc32c,
@@ -11,44 +11,44 @@ use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use core::{fmt, fmt::Write as _};
 use detcd_proto::{Message, raftpb, snappb};
 
-/// The directory of the files, below the data directory.
+/// The directory of checkpoint files, relative to the data directory.
 pub const FOLDER: &str = "member/snap";
 /// Incomplete files have names with this prefix.
 pub const DRAFT: &str = "tmp";
-/// Unreadable files were renamed to have this suffix.
+/// The suffix appended to the names of unreadable files.
 pub const BROKEN: &str = ".broken";
 /// The name of etcd's own backend file.
 pub const BACKEND: &str = "db";
-/// The checksums of a [`BACKEND`] that a member wrote when it stopped.
+/// The name of the checksum file for the [`BACKEND_FILE`] that a member writes at shutdown.
 pub const BACKEND_SUMS: &str = "db.sums";
 
-/// The name of the small file.
+/// The name of etcd's `TERM-INDEX.snap` file.
 pub fn file_name(term: u64, index: u64) -> String {
     format!("{}-{}.snap", Hex(term), Hex(index))
 }
 
-/// The name of the image.
+/// The name of a checkpoint's bbolt file, `INDEX.snap.db`.
 pub fn image_name(index: u64) -> String {
     format!("{}.snap.db", Hex(index))
 }
 
-/// The name of the image's checksums.
+/// The name of a checkpoint's checksum file.
 pub fn sums_name(index: u64) -> String {
     format!("{}.snap.db.sums", Hex(index))
 }
 
-/// Term and index of a small file; none for other files.
+/// Parses `TERM-INDEX.snap` into term and index. Returns `None` for other names.
 pub fn parse_name(name: &str) -> Option<(u64, u64)> {
     let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;
     Some((hex::parse(term)?, hex::parse(index)?))
 }
 
-/// Index of an image; none for other files.
+/// Parses the index from `INDEX.snap.db`. Returns `None` for other names.
 pub fn parse_image_name(name: &str) -> Option<u64> {
     hex::parse(name.strip_suffix(".snap.db")?)
 }
 
-/// An unusable small file, in etcd's words where etcd has some.
+/// The reason why a `.snap` file is unusable. The messages match etcd's where etcd has the same error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     Empty,
@@ -68,7 +68,8 @@ impl fmt::Display for Damage {
 
 impl core::error::Error for Damage {}
 
-/// The snapshot message of an image: the content of the small file, and the head of a transfer to a peer.
+/// Builds a checkpoint's Raft snapshot message, which is stored in the `.snap` file and sent first in a snapshot
+/// transfer.
 pub fn message(view: &View, log_position: &LogPosition) -> raftpb::Snapshot {
     let version = view.cluster_version.as_deref().map(String::as_str);
     raftpb::Snapshot {
@@ -102,7 +103,7 @@ pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
     Ok(snapshot)
 }
 
-/// The members as a snapshot names them.
+/// The membership and cluster version in a snapshot's v2 store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
     /// The cluster's members, sorted by id.
@@ -142,7 +143,7 @@ pub fn read_document(data: &[u8]) -> Option<Document> {
     Some(found)
 }
 
-/// Whether the v2 store in a snapshot has keys of clients.
+/// Whether the v2 store in a snapshot contains user keys.
 pub fn has_v2_keys(data: &[u8]) -> bool {
     let json = json::parse(data);
     let folder = json.as_ref().and_then(|json| children(json.get("Root")?)?.get("1").and_then(children));
@@ -153,7 +154,7 @@ fn children(node: &Value) -> Option<&Value> {
     node.get("Children").filter(|children| children.as_object().is_some())
 }
 
-/// The v2 store as JSON. Older members start from it; newer ones only check that it exists.
+/// Encodes the v2 store as JSON. Older etcd versions recover from it; newer versions only check that it exists.
 fn document(members: &[Member], removed: &BTreeSet<MemberId>, version: Option<&str>) -> String {
     let mut tree = Writer { out: String::with_capacity(8 * EVENTS), index: 0 };
     tree.out.push_str("{\"Root\":");
@@ -213,10 +214,10 @@ fn document(members: &[Member], removed: &BTreeSet<MemberId>, version: Option<&s
     out
 }
 
-/// The capacity of the v2 store's event history. The document has five bytes for each, and little else.
+/// The capacity of the v2 store's event history. Its empty slots, five bytes each, make up most of the JSON.
 const EVENTS: usize = 1000;
 
-/// The counters of the v2 store.
+/// The names of the v2 store's statistics counters.
 const COUNTERS: [&str; 15] = [
     "getsSuccess",
     "getsFail",
@@ -235,7 +236,7 @@ const COUNTERS: [&str; 15] = [
     "expireCount",
 ];
 
-/// The attributes of most members are shorter.
+/// The initial buffer capacity for a member's JSON attributes; enough for most members.
 const ATTRIBUTES_BYTES: usize = 128;
 
 fn raft_attributes(member: &Member) -> String {
@@ -264,7 +265,7 @@ fn own_attributes(member: &Member) -> String {
     out
 }
 
-/// Writes the nodes of the tree, each with the number of the change that made it.
+/// Writes the v2 store's nodes as JSON, each with the store index at which it was created.
 struct Writer {
     out: String,
     index: u64,
@@ -276,7 +277,7 @@ impl Writer {
         self.index
     }
 
-    /// Begins a child of this name.
+    /// Writes the JSON key of a child node.
     fn name(&mut self, name: &str) {
         if !self.out.ends_with('{') {
             self.out.push(',');
@@ -285,7 +286,7 @@ impl Writer {
         self.out.push(':');
     }
 
-    /// Writes a name or path, none of which has a character to escape.
+    /// Writes a quoted name or path. These never need escaping.
     fn quote(&mut self, plain: &str) {
         self.out.push('"');
         self.out.push_str(plain);
@@ -304,7 +305,7 @@ impl Writer {
         self.out.push_str(",\"Children\":");
     }
 
-    /// Begins a node with children.
+    /// Opens a directory node of the v2 store.
     fn open(&mut self, path: &str, index: u64) {
         self.head(path, index, "");
         self.out.push('{');

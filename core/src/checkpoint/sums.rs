@@ -1,6 +1,6 @@
-//! Checksums of an image's blocks, in a small file beside it: bbolt's pages have none.
+//! Block checksums of a checkpoint image. They are stored in a sidecar file, because bbolt's pages have no checksums.
 //!
-//! [`Sums::is_sound`] verifies a block as it is read.
+//! [`Checksums::is_block_valid`] verifies a block as it is read.
 //!
 //! | bytes | field, integers little-endian |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | 4 | version, 1 |
 //! | 4 | block size in bytes |
 //! | 8 | length of the image in bytes |
-//! | 4 each | CRC-32C of each block; the last may be shorter |
-//! | 4 | CRC-32C of everything before |
+//! | 4 each | CRC-32C of each block; the last block may be shorter |
+//! | 4 | CRC-32C of all preceding bytes |
 #![deny(clippy::indexing_slicing)]
 use crate::crc32c;
 use alloc::vec::Vec;
@@ -44,12 +44,12 @@ impl Sums {
         (offset, usize::try_from(left).expect("a block fits into memory"))
     }
 
-    /// Whether these are the bytes that were written.
+    /// Whether `bytes` match the block's length and checksum.
     pub fn is_sound(&self, block: usize, bytes: &[u8]) -> bool {
         bytes.len() == self.place(block).1 && self.blocks.get(block) == Some(&crc32c::of(bytes))
     }
 
-    /// The sums of the first blocks, which must be whole.
+    /// The checksums of the first `blocks` blocks, which must be complete.
     pub fn of_first(&self, blocks: usize) -> Sums {
         Sums {
             len: self.place(blocks).0.min(self.len),
@@ -57,13 +57,13 @@ impl Sums {
         }
     }
 
-    /// Describes the image, or a part from its beginning, that these sums cover.
+    /// Identifies the image, or the prefix of it, that these checksums cover.
     pub fn beginning(&self) -> Beginning {
         let sums = self.blocks.iter().fold(0, |digest, sum| crc32c::chain(digest, &sum.to_le_bytes()));
         Beginning { bytes: self.len, digest: sums }
     }
 
-    /// The number of whole blocks from the first on that both images share.
+    /// The number of complete leading blocks that are equal in both images.
     pub fn common_blocks(&self, other: &Sums) -> usize {
         let whole = |sums: &Sums| usize::try_from(sums.len / Self::BLOCK as u64).unwrap_or(usize::MAX);
         let pairs = self.blocks.iter().zip(&other.blocks).take(whole(self).min(whole(other)));
@@ -83,7 +83,7 @@ impl Sums {
         out
     }
 
-    /// None if the file is damaged or of another version.
+    /// Parses a checksum file. Returns `None` if it is corrupt or has another version.
     pub fn decode(file: &[u8]) -> Option<Sums> {
         let (summed, sum) = file.split_last_chunk::<4>()?;
         let (head, blocks) = summed.split_first_chunk::<HEAD>()?;
@@ -100,20 +100,20 @@ impl Sums {
     }
 }
 
-/// The part of an image that a receiver has already.
+/// The prefix of an image that the receiver of a snapshot already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beginning {
     pub bytes: u64,
-    /// A checksum of the blocks' sums, so that both members mean the same bytes.
+    /// A checksum over the block checksums, to verify that sender and receiver have the same prefix.
     pub digest: u32,
 }
 
-/// Takes an image in order, in pieces of any size.
+/// Computes the block checksums of an image that is fed sequentially, in chunks of any size.
 #[derive(Clone, Debug, Default)]
 pub struct Summing {
     len: u64,
     blocks: Vec<u32>,
-    /// The checksum of the block in progress, and the number of its bytes.
+    /// The running checksum of the current block.
     sum: u32,
     filled: usize,
 }
@@ -134,12 +134,11 @@ impl Summing {
         }
     }
 
-    /// The number of bytes taken so far.
     pub fn fed(&self) -> u64 {
         self.len
     }
 
-    /// Goes back to an earlier length. False if that is impossible: it must be the current one or the end of a block.
+    /// Rewinds to `len` bytes. Returns false unless `len` is the current length or an earlier block boundary.
     pub fn back_to(&mut self, len: u64) -> bool {
         if len == self.len {
             return true;

@@ -1,4 +1,4 @@
-//! Files in memory, for the tests of checkpoints.
+//! Test helpers that write and load checkpoints in memory.
 use super::{Damage, Image, Loaded, Loader, LogPosition, Sink, View, Walk};
 use crate::SeededBugs;
 use alloc::vec::Vec;

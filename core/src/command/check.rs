@@ -1,4 +1,4 @@
-//! Checks of a request that need no state, in etcd's order of errors.
+//! Stateless request validation. Errors have the same precedence as in etcd.
 use super::overlap;
 use crate::ClientError;
 use detcd_proto::etcdserverpb::{
@@ -32,7 +32,8 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ClientError> {
     if request.key.is_empty() { Err(ClientError::EmptyKey) } else { Ok(()) }
 }
 
-/// `max_ops` limits each of the three lists. A nested transaction gets what its parent leaves.
+/// `max_ops` limits each of the compare, success and failure lists. A nested transaction's limit is reduced by its
+/// parent's longest list.
 pub fn txn(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {
     shape(request, max_ops)?;
     overlap::check(&request.success)?;
@@ -54,23 +55,23 @@ fn operation(op: &RequestOp, max_ops: usize) -> Result<(), ClientError> {
         Some(Request::RequestPut(request)) => put(request),
         Some(Request::RequestDeleteRange(request)) => delete_range(request),
         Some(Request::RequestTxn(request)) => shape(request, max_ops),
-        // etcd answers an empty operation with this error.
+        // etcd rejects an empty operation with `KeyNotFound`.
         None => Err(ClientError::KeyNotFound),
     }
 }
 
-/// Whether the transaction needs no log entry because neither branch can change a key. As in etcd, one with nested
-/// transactions does not count, even if they only read.
+/// Whether the transaction can bypass the log because neither branch writes. As in etcd, a transaction with nested
+/// transactions is never read-only.
 pub fn is_read_only(request: &TxnRequest) -> bool {
     ranges(request).all(|range| range.is_some())
 }
 
-/// Whether every range in it is serializable. True without operations.
+/// Whether every range in the transaction is serializable. True if it has no operations.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     ranges(request).flatten().all(|range| range.serializable)
 }
 
-/// The operations of both branches; `None` for all but ranges.
+/// Yields each operation of both branches: `Some` for a range request, `None` otherwise.
 fn ranges(request: &TxnRequest) -> impl Iterator<Item = Option<&RangeRequest>> {
     request.success.iter().chain(&request.failure).map(|op| match &op.request {
         Some(Request::RequestRange(range)) => Some(range),

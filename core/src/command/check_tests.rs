@@ -68,7 +68,7 @@ fn the_longest_list_counts_and_nesting_takes_the_rest() {
     let within = |inner| both(vec![nested(vec![], (0..inner).map(|_| get("k")).collect())], vec![]);
     assert_eq!(txn(&within(2), 3), Ok(()));
     assert_eq!(txn(&within(3), 3), Err(ClientError::TooManyOps));
-    // The top level uses up every operation, so a nested transaction must be empty.
+    // The outer transaction uses up the operation limit, so a nested transaction must be empty.
     let full = |inner: Vec<Request>| both(vec![nested(inner, vec![]), get("k"), get("k")], vec![]);
     assert_eq!(txn(&full(vec![]), 3), Ok(()));
     assert_eq!(txn(&full(vec![get("k")]), 3), Err(ClientError::TooManyOps));
@@ -92,7 +92,7 @@ fn compares_are_checked_before_operations_and_success_before_failure() {
     assert_eq!(rejected(&request), Some(ClientError::EmptyKey));
     assert_eq!(rejected(&both(vec![bad_put()], vec![get("")])), Some(ClientError::ValueProvided));
     assert_eq!(rejected(&both(vec![get("")], vec![bad_put()])), Some(ClientError::EmptyKey));
-    // All shapes are checked before any overlap.
+    // Both branches are validated before the duplicate-key check runs.
     assert_eq!(rejected(&both(vec![puts("a"), puts("a")], vec![get("")])), Some(ClientError::EmptyKey));
 }
 
@@ -109,18 +109,19 @@ fn a_transaction_writes_no_key_twice_as_far_as_etcd_checks() {
     assert!(duplicate(vec![del("a", "c"), puts("b")]));
     assert!(!duplicate(vec![del("a", "c"), puts("c")]));
     assert!(!duplicate(vec![del("a", "c"), del("b", "d"), get("b")]));
-    // Intervals that touch or overlap are merged; the gap between two others is not included.
+    // Deleted ranges that touch or overlap are merged; keys outside them do not conflict.
     assert!(!duplicate(vec![del("a", "c"), del("e", "f"), del("b", "f"), puts("f")]));
     assert!(duplicate(vec![del("a", "c"), del("e", "g"), del("b", "f"), puts("d")]));
     assert!(duplicate(vec![del("e", "g"), del("a", "c"), del("c", "e"), puts("f")]));
-    // Inverted intervals, every open-ended one among them, conflict with nothing.
+    // Inverted ranges never conflict, and etcd treats open-ended ranges as inverted.
     assert!(!duplicate(vec![del("c", "a"), puts("b")]));
     assert!(!duplicate(vec![puts("b"), del("a", "\0")]));
-    // The branches of one transaction exclude each other; two nested transactions do not.
+    // The two branches of a transaction may put the same key, as only one runs. Two sibling transactions may not.
     assert!(!duplicate(vec![nested(vec![puts("a")], vec![puts("a")])]));
     assert!(duplicate(vec![nested(vec![puts("a")], vec![]), nested(vec![], vec![puts("a")])]));
     assert!(duplicate(vec![nested(vec![puts("a")], vec![puts("a")]), puts("a")]));
-    // A delete by the parent or an earlier child conflicts, one by a later child does not.
+    // A nested put conflicts with a delete in the parent or an earlier sibling, but not with a delete in a later
+    // sibling.
     assert!(duplicate(vec![nested(vec![puts("a")], vec![]), del("a", "")]));
     assert!(duplicate(vec![nested(vec![del("a", "")], vec![]), nested(vec![puts("a")], vec![])]));
     assert!(!duplicate(vec![nested(vec![puts("a")], vec![]), nested(vec![del("a", "")], vec![])]));

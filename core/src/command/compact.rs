@@ -1,9 +1,9 @@
-//! Moves the compaction bound. Records are removed later, in slices: see [`Store::compact_step`].
+//! Advances the compact revision. Records are removed later, incrementally: see [`Store::compact_step`].
 use crate::{ClientError, query::header, store::Store};
 use detcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
-/// [`ClientError::Compacted`] or [`ClientError::FutureRev`]. A client that asked for `physical` waits until
-/// [`Store::compacted_physically`] has reached the revision.
+/// Fails with [`ClientError::Compacted`] or [`ClientError::FutureRev`]. A request with `physical` set waits until
+/// [`Store::compacted_physically`] reaches the revision.
 pub fn apply(store: &mut Store, request: &CompactionRequest) -> Result<CompactionResponse, ClientError> {
     store.compact(request.revision)?;
     Ok(CompactionResponse { header: header(store.keyspace().revision()) })

@@ -1,4 +1,4 @@
-//! DeleteRange.
+//! Applies `DeleteRange` requests.
 use super::job::{Command, Job, Slice};
 use crate::{
     KeyRange, Reply,
@@ -11,7 +11,7 @@ use alloc::{boxed::Box, vec::Vec};
 use core::task::Poll;
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest};
 
-/// Deletes in one piece. Deleting nothing is no error and takes no revision.
+/// Applies a delete without pausing. If no key matches, it succeeds and creates no revision.
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,
@@ -23,7 +23,7 @@ pub fn apply(
     }
 }
 
-/// A paused delete needs no cursor: the keys that are left are those that the range still has.
+/// Deletes keys until the budget runs out. Resuming needs no cursor, because deleted keys are no longer in the range.
 pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Poll<DeleteRangeResponse> {
     let Slice { write, leases, reads, deleted: paused, budget } = slice;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());

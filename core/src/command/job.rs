@@ -15,12 +15,12 @@ use detcd_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeResponse, TxnRequ
 pub enum Command {
     Delete(DeleteRangeRequest),
     Txn(TxnRequest),
-    /// Revokes the lease with this id, which exists.
+    /// Revokes the lease with this id. The lease must exist.
     Revoke(i64),
 }
 
 impl Command {
-    /// Whether the request itself shows that it takes at most `visits`.
+    /// Whether the request alone, without a keyspace lookup, shows that the command fits in a work budget of `visits`.
     pub fn is_within(&self, visits: usize) -> bool {
         match self {
             Command::Delete(request) => request.range_end.is_empty(),
@@ -30,8 +30,8 @@ impl Command {
     }
 }
 
-/// While a job is paused, the store has a part of its revision. No other revision may begin, and no view may show
-/// that store. Compaction and relocation go on: they change no revision.
+/// A resumable command. While it is paused, the store holds a partial revision, so no other revision may start and no
+/// view of the store may be published. Compaction and value relocation continue, as they change no revision.
 #[derive(Clone, Debug)]
 pub struct Job {
     command: Command,
@@ -41,14 +41,14 @@ pub struct Job {
     reads: Reads,
 }
 
-/// The state that the operations of a job change during one slice.
+/// The mutable state that a job's operations use during one call of [`Job::step`].
 pub(super) struct Slice<'a> {
     pub write: Write<'a>,
     pub leases: &'a mut lease::Table,
     pub reads: &'a mut Reads,
-    /// The keys that a paused delete or revocation has visited in earlier slices.
+    /// The number of keys that a paused delete or lease revocation processed in earlier steps.
     pub deleted: &'a mut Option<usize>,
-    /// Visits that are left. A visit is an operation, or a key that is compared or deleted.
+    /// The remaining work budget. Each operation, and each key compared or deleted, costs one unit.
     pub budget: &'a mut usize,
 }
 
@@ -57,7 +57,7 @@ impl Job {
         Job { command, txn: txn::Progress::default(), deleted: None, changes: Vec::new(), reads }
     }
 
-    /// Runs until the job ends or `budget` is used. A job that fails has written nothing.
+    /// Runs until the job completes or `budget` is exhausted. A job that fails has written nothing.
     pub fn step(
         &mut self,
         store: &mut Store,
@@ -87,7 +87,7 @@ impl Job {
         reply.map(Ok)
     }
 
-    /// Runs to the end. Returns the outcome and the visits that it took.
+    /// Runs the job to completion. Returns its outcome and the work budget that it used.
     pub fn complete(
         &mut self,
         store: &mut Store,
@@ -100,12 +100,12 @@ impl Job {
         (outcome, usize::MAX - left)
     }
 
-    /// The command, the changes and the deferred reads of a job that has ended.
+    /// Returns the command, changes and deferred reads of a completed job.
     pub fn finish(self) -> (Command, Vec<Change>, Reads) {
         (self.command, self.changes, self.reads)
     }
 
-    /// Runs a job in one piece, its reads included.
+    /// Runs a command without pausing, and evaluates its deferred reads.
     pub fn run(
         command: Command,
         store: &mut Store,

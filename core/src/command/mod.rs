@@ -1,13 +1,13 @@
-//! The requests that change the keyspace, as they are applied: `put`, `delete`, `txn`, `compact`.
+//! Applies the requests that change the keyspace: `put`, `delete`, `txn`, `compact`.
 //!
-//! Each command checks against the state and then writes. It returns the response, with only the revision in its header,
-//! and the events for watchers. It runs on every member, so its result may depend on its arguments alone.
+//! Each command validates against the state and then writes. It returns the response, with only the revision in its
+//! header, and the watch events. It runs on every member, so its result must depend only on its arguments.
 //!
-//! A delete, a transaction or a lease revocation can cover the whole keyspace, so each runs as a [`Job`] that pauses when
-//! its budget is used. The result does not depend on where it pauses.
+//! A delete, a transaction or a lease revocation can cover the whole keyspace, so each runs as a [`Job`] that pauses
+//! when its budget is exhausted. The result does not depend on where it pauses.
 //!
-//! A transaction is checked for its shape in [`check`] and for duplicate keys in `overlap`, before it is proposed, and
-//! against the state in `txn`, when it is applied.
+//! Before a transaction is proposed, [`check`] validates its structure and `overlap` rejects duplicate keys. At apply
+//! time, `txn` validates it against the state.
 pub mod check;
 pub mod compact;
 pub mod delete;

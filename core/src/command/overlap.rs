@@ -1,12 +1,12 @@
-//! The duplicate-key rule: a transaction must not write a key twice, as far as etcd checks.
+//! etcd's duplicate-key check: a transaction must not write a key twice.
 //!
-//! etcd takes an open-ended delete for an empty interval, which conflicts with nothing. Such transactions are
-//! accepted and run in order, and here too.
+//! etcd treats an open-ended delete as an empty interval, which never conflicts. Like etcd, we accept such transactions
+//! and run their operations in order.
 use crate::ClientError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, RequestOp, request_op::Request};
 
-/// [`ClientError::DuplicateKey`] if a branch puts a key twice, or puts one that it deletes.
+/// Fails with [`ClientError::DuplicateKey`] if a branch puts a key twice, or both puts and deletes it.
 pub(super) fn check(branch: &[RequestOp]) -> Result<(), ClientError> {
     Writes::of(branch).map(|_| ())
 }
@@ -58,11 +58,11 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Single keys and disjoint intervals.
+/// A set of deleted keys, stored as single keys and disjoint intervals.
 #[derive(Default)]
 struct Intervals<'a> {
     points: BTreeSet<&'a [u8]>,
-    /// The start of each interval, and its end, which is excluded.
+    /// Maps each interval's start to its exclusive end.
     spans: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
@@ -75,7 +75,7 @@ impl<'a> Intervals<'a> {
         }
     }
 
-    /// An end that is not above the start, such as the zero byte of an open-ended delete, adds nothing.
+    /// Adds `[start, end)`. Does nothing if `end <= start`, as with the `\0` end of an open-ended delete.
     fn add_span(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
         if end <= start {
             return;

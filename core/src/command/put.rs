@@ -1,4 +1,4 @@
-//! Put.
+//! Applies `Put` requests.
 use crate::{
     ClientError, Reply,
     deferred::{Read, Reads},
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{PutRequest, PutResponse};
 
-/// Like [`apply_deferring`], with the previous pair in the response.
+/// Like [`apply_deferring_reads`], but fills in the response's `prev_kv` immediately.
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,
@@ -21,8 +21,8 @@ pub fn apply(
     Ok((response, changes))
 }
 
-/// [`ClientError::LeaseNotFound`], or [`ClientError::KeyNotFound`] if a key whose value or lease is to be kept does
-/// not exist.
+/// Applies a put. Fails with [`ClientError::LeaseNotFound`], or with [`ClientError::KeyNotFound`] if `ignore_value` or
+/// `ignore_lease` is set for a missing key.
 pub(crate) fn apply_deferring(
     store: &mut Store,
     leases: &mut lease::Table,
@@ -40,7 +40,7 @@ pub(super) fn lease_exists(leases: &lease::Table, request: &PutRequest) -> Resul
     if request.lease == 0 || leases.exists(request.lease) { Ok(()) } else { Err(ClientError::LeaseNotFound) }
 }
 
-/// Only a put that keeps the value or the lease requires the key.
+/// The key must exist only if the put sets `ignore_value` or `ignore_lease`.
 pub(super) fn key_exists(keyspace: &Keyspace, request: &PutRequest) -> Result<(), ClientError> {
     if !keeps(request) || keyspace.get(&request.key, 0).is_some() {
         Ok(())
@@ -49,12 +49,11 @@ pub(super) fn key_exists(keyspace: &Keyspace, request: &PutRequest) -> Result<()
     }
 }
 
-/// Whether the put keeps the value or the lease.
 pub(super) fn keeps(request: &PutRequest) -> bool {
     request.ignore_value || request.ignore_lease
 }
 
-/// Writes a put that was checked.
+/// Executes a put that has already been validated.
 pub(super) fn execute(
     write: &mut Write<'_>,
     leases: &mut lease::Table,

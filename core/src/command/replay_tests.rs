@@ -1,4 +1,4 @@
-//! Replays the logs of real members and compares the keyspace with theirs.
+//! Replays the WALs of real etcd members, and compares the resulting keyspace with what they reported.
 use super::{compact, delete, put, txn};
 use crate::{
     SeededBugs, lease,
@@ -38,7 +38,7 @@ fn replay(content: &[u8]) -> Member {
             continue;
         }
         let Some(data) = entry.data else { continue };
-        // Older members publish their attributes in another message.
+        // Skip v2 requests, with which older etcd versions publish member attributes.
         if let Ok(request) = InternalRaftRequest::decode(data) {
             member.apply(request);
         }
@@ -46,7 +46,7 @@ fn replay(content: &[u8]) -> Member {
     member
 }
 
-/// The logs hold puts, deletes, a transaction, a compaction and leases.
+/// The fixture WALs contain puts, deletes, a transaction, a compaction and leases.
 #[test]
 fn hash_kv_equals_the_real_members_answer() {
     let expected = include_str!("../../tests/data/wal/expected.txt");

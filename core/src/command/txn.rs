@@ -21,11 +21,11 @@ use detcd_proto::etcdserverpb::{
     compare::CompareTarget, request_op::Request, response_op::Response,
 };
 
-/// Reading a value counts as this many visits: the value can be large, or on the disk.
+/// The budget cost of reading a value, in record visits: the value can be large or on disk.
 const VALUE_VISITS: usize = 16;
 
-/// Applies a transaction in one piece. It is rejected as a whole, before anything is written, if an operation on the chosen
-/// path fails its check: [`ClientError::FutureRev`], [`ClientError::Compacted`], [`ClientError::KeyNotFound`],
+/// Applies a transaction without pausing. If an operation in a chosen branch is invalid, nothing is written and the
+/// transaction fails with [`ClientError::FutureRev`], [`ClientError::Compacted`], [`ClientError::KeyNotFound`] or
 /// [`ClientError::LeaseNotFound`].
 pub fn apply(
     store: &mut Store,
@@ -39,12 +39,13 @@ pub fn apply(
 }
 
 /// Whether the transaction compares and deletes only single keys, and has at most `visits` compares and operations.
-/// `whole` is the budget of a turn.
+/// `turn_budget` is the full work budget of one turn.
 pub(super) fn is_within(request: &TxnRequest, whole: usize, visits: &mut usize) -> bool {
     let ops = || request.success.iter().chain(&request.failure);
     let values = request.compare.iter().filter(|guard| compares_value(guard)).count()
         + ops().filter(|op| keeps_value(op)).count();
-    // Values can be large or on the disk. A compare-and-swap reads one, and a second rules the transaction out.
+    // Values can be large or on disk, so each costs half the budget: a compare-and-swap fits, but two value reads do
+    // not.
     let own = (request.compare.len() + request.success.len().max(request.failure.len()))
         .saturating_add(values.saturating_mul(whole / 2));
     let Some(left) = visits.checked_sub(own) else { return false };
@@ -70,33 +71,34 @@ fn keeps_value(op: &RequestOp) -> bool {
     matches!(&op.request, Some(Request::RequestPut(put)) if put.ignore_value)
 }
 
-/// How far a transaction has come.
+/// The saved progress of a transaction, from which it resumes after a pause.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     outermost: Level,
-    /// The compare that is paused.
+    /// The cursor of the compare that ran out of budget, if any.
     comparing: Option<Comparing>,
-    /// The ranges that the checked operations delete.
+    /// The key ranges deleted by the operations validated so far.
     deleted: Vec<KeyRange>,
     is_planned: bool,
 }
 
-/// The progress of one transaction, without those around it.
+/// The progress of one nesting level of a transaction.
 #[derive(Clone, Debug, Default)]
 struct Level {
-    /// The number of compares that hold so far.
+    /// The number of compares that have evaluated to true so far.
     compared: usize,
     succeeded: Option<bool>,
-    /// The number of checked operations of the chosen branch.
+    /// The number of operations of the chosen branch that have been validated.
     checked: usize,
-    /// The nested transactions of that branch, from the first that is not executed to the last whose check has begun.
+    /// The chosen branch's nested transactions, queued when their validation starts and removed once executed.
     nested: VecDeque<Level>,
     is_checking_nested: bool,
     responses: Vec<ResponseOp>,
 }
 
 impl Progress {
-    /// Evaluates every compare, nested ones too, and checks the chosen operations, in the state before the transaction.
+    /// Evaluates all compares, including nested compares, and validates the chosen operations against the state before
+    /// the transaction.
     pub fn plan(
         &mut self,
         store: &Store,
@@ -112,7 +114,7 @@ impl Progress {
         Poll::Ready(Ok(()))
     }
 
-    /// Executes a planned transaction. The caller fills in the header.
+    /// Executes the transaction after `plan` has succeeded. The caller fills in the response header.
     pub fn execute(&mut self, slice: &mut Slice<'_>, request: &TxnRequest) -> Poll<TxnResponse> {
         self.outermost.execute(slice, request)
     }
@@ -127,7 +129,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// `parent`: the verdict of the transaction around this one.
+    /// `parent_succeeded` is the compare result of the enclosing transaction, if any.
     fn plan(
         &mut self,
         level: &mut Level,
@@ -188,7 +190,7 @@ impl Planner<'_> {
     fn check(&mut self, op: &RequestOp) -> Result<(), ClientError> {
         let keyspace = self.store.keyspace();
         match &op.request {
-            // The bug lets the outcome depend on how far this member has removed compacted records.
+            // The seeded bug makes the outcome depend on this member's progress in physical compaction.
             Some(Request::RequestRange(request))
                 if self.store.bugs.has(SeededBug::TxnRangeAtCompactedRev)
                     && (self.store.compacted_physically()..keyspace.compact_revision())
@@ -199,7 +201,8 @@ impl Planner<'_> {
                 put::key_exists(keyspace, request)?;
                 if put::keeps(request) {
                     *self.budget = self.budget.saturating_sub(self.deleted.len());
-                    // An open-ended delete passes the duplicate-key rule, so it may have deleted the key by then.
+                    // An open-ended delete passes the duplicate-key check, so it may delete the key before this put
+                    // runs.
                     if self.deleted.iter().any(|range| range.contains(&request.key)) {
                         return Err(ClientError::KeyNotFound);
                     }
@@ -264,7 +267,7 @@ impl Level {
     }
 }
 
-/// Captures what the range reads, and returns the part of its response that is known without reading a value.
+/// Defers the read of a range operation, and returns the part of its response that is known without reading a value.
 fn defer(keyspace: &Keyspace, request: &RangeRequest, reads: &mut Reads) -> RangeResponse {
     let mut response = RangeResponse::default();
     reads.operation(|| {

@@ -1,4 +1,4 @@
-//! Transactions with an open-ended delete, which the duplicate-key rule does not see.
+//! Transactions with an open-ended delete, which the duplicate-key check ignores.
 use super::{check, compact, txn};
 use crate::{ClientError, SeededBugs, lease, store::Store};
 use alloc::{format, string::String, vec, vec::Vec};
@@ -42,12 +42,12 @@ fn a_key_changed_twice_in_one_revision_has_its_last_state() {
     assert_eq!(response.header.map(|header| header.revision), Some(3));
     let records = changes.iter().map(|change| &change.record);
     assert_eq!(shown(records), ["3.0 put b=new created=2 version=2 lease=0", "3.1 delete b"]);
-    // Both events have the pair before the revision.
+    // In both events, `prev` is the key's state before the revision.
     assert!(changes.iter().all(|change| change.prev.as_ref().is_some_and(|prev| prev.value() == b"old")));
     assert_eq!(store.keyspace().get(b"b", 0), None);
     assert_eq!(store.keyspace().get(b"b", 2).map(|record| record.value()), Some(&b"old"[..]));
 
-    // A compaction at this revision leaves only the tombstone, even before the removal.
+    // Compacting at this revision leaves only the tombstone visible, even before physical compaction.
     let request = CompactionRequest { revision: 3, physical: false };
     compact::apply(&mut store, &request).expect("it is legal");
     let hashes = |store: &Store| (store.keyspace().hash_kv(0), store.keyspace().hash_kv(3));
@@ -103,7 +103,7 @@ mod seeded {
 
     #[test]
     fn a_transaction_reads_compacted_revisions_until_they_are_removed() {
-        // The results with bound 3, before and after the removal.
+        // The errors of a transaction that reads below compact revision 3, before and after physical compaction.
         let refused = |bugs| {
             let (mut store, mut leases) = (Store::new(bugs), lease::Table::new());
             for value in ["1", "2"] {

@@ -1,16 +1,16 @@
-//! Which errors promise that a write had no effect.
+//! Refusals: the errors that guarantee that a write had no effect.
 //!
-//! etcd's clients repeat a write by themselves only if it reached no member; every other error goes to the application.
-//! There the status code decides: `Unavailable`, `DeadlineExceeded`, `Canceled`, `Unknown` and `Internal` leave the outcome
-//! open, so that the application reads before it writes again, and all others are refusals. Some texts with an open code
-//! are refusals nevertheless, because a member answers with them only before it proposes.
+//! etcd's clients retry a write automatically only if it reached no member; every other error goes to the application,
+//! which decides by status code. After `Unavailable`, `DeadlineExceeded`, `Canceled`, `Unknown` and `Internal` the
+//! outcome is indeterminate, so the application reads before it retries. All other codes are refusals. Some errors with
+//! an indeterminate code are refusals too, because a member returns them only before it proposes.
 use super::ClientError::{self, *};
 
 impl ClientError {
-    /// The errors that promise that the write had no effect and never will. An entry that may be committed must not be
-    /// answered with one of them.
+    /// The errors that guarantee that the write had no effect and never will. A request whose entry may still commit
+    /// must not fail with one of them.
     ///
-    /// `NoSpace` is not among them: a write that exceeds the quota while it is applied takes effect, as in etcd.
+    /// `NoSpace` is not listed: as in etcd, a write that exceeds the quota at apply time still takes effect.
     pub const REFUSALS: &[ClientError] = &[
         EmptyKey,
         KeyNotFound,
@@ -64,7 +64,8 @@ impl ClientError {
         NoMemory,
         MemoryBusy,
         DiskBusy,
-        // These have a code that leaves the outcome open, but a member answers with them only before it proposes.
+        // The following errors have a gRPC code that implies an unknown outcome, but a member returns them only before
+        // it proposes.
         MemberNotEnoughStarted,
         NoPasswordUser,
         PasswordTooLong,

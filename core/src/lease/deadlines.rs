@@ -1,9 +1,8 @@
-//! The deadlines of leases, as the leader counts them.
+//! Lease deadlines, tracked by the leader.
 //!
-//! Only a leader has deadlines, and no deadline is ever stored or sent. The remaining time of long leases is noted
-//! through the log now and then (etcd's lease checkpoints); a new leader counts down from that, or from the granted
-//! time, plus an election timeout for the time without a leader. So a lease may live longer than granted, never
-//! shorter.
+//! Deadlines are never stored or replicated. The leader periodically replicates the remaining TTL of long leases
+//! (etcd's lease checkpoints). A new leader counts down from that, or from the granted TTL, and adds an election
+//! timeout for the leaderless period. So a lease may outlive its TTL, but never expires early.
 use super::schedule::Schedule;
 use crate::{
     Limits, Moment, SeededBug, SeededBugs, Span,
@@ -12,14 +11,14 @@ use crate::{
 use alloc::{collections::BTreeMap, vec::Vec};
 use detcd_proto::etcdserverpb::LeaseCheckpoint;
 
-/// The pause before a revocation that could not be proposed is tried again.
+/// The backoff before retrying a lease revocation that could not be proposed.
 const REFUSED_PAUSE: Span = Span::millis(500);
-/// A new leader spreads deadlines at this rate. Leases live longer with a lower one.
+/// A new leader spreads lease deadlines to at most this rate. A lower rate extends leases further.
 const EXPIRIES_PER_SEC: u64 = 750;
-/// The pause between two full checkpoints, so that a million leases do not fill the log.
+/// The pause after a full batch of lease checkpoints, so that a million leases do not flood the log.
 const CHECKPOINT_PAUSE: Span = Span::millis(1);
 
-/// The deadline of each lease. Clones share everything, so that another thread can sort the leases.
+/// The deadline of each lease. Cloning is cheap, so the leases can be sorted on another thread.
 #[derive(Clone, Debug, Default)]
 pub struct Ends(Tree<i64, Moment>);
 
@@ -50,19 +49,19 @@ pub struct Deadlines {
     /// When to revoke each lease: at its deadline, and again if the revocation failed.
     expiries: Schedule,
     not_before: Moment,
-    /// How often the remaining time of a long lease is noted, and when next.
+    /// The interval between two checkpoints of a long lease's remaining TTL.
     checkpoint_every: Span,
     checkpoints: Schedule,
     checkpoints_not_before: Moment,
-    /// For each lease the last checkpoint request that is not applied yet.
+    /// Maps a lease to the id of its latest checkpoint request that is proposed but not yet applied.
     checkpointing: BTreeMap<i64, u64>,
     limits: Limits,
     bugs: SeededBugs,
 }
 
 impl Deadlines {
-    /// A new leader starts to count down each lease's remaining seconds, with `extra` on top. The time of leases with
-    /// more than `checkpoint_every` left is noted as often.
+    /// Builds a new leader's deadlines from each lease's remaining seconds plus `grace`. Leases with more than
+    /// `checkpoint_every` left are checkpointed at that interval.
     pub fn promote(
         limits: Limits,
         now: Moment,
@@ -90,20 +89,20 @@ impl Deadlines {
         }
     }
 
-    /// The lease was granted for `ttl` seconds. If more have expired than may be revoked at once, the rest is due earlier:
-    /// clients that grant leases faster than that must not outrun the revocations.
+    /// Tracks a new lease of `ttl` seconds. Each grant also shortens the pause between revocation batches, so that
+    /// clients cannot grant leases faster than they are revoked.
     pub fn grant(&mut self, now: Moment, lease: i64, ttl: i64) {
         let earned = Span::millis(self.limits.upkeep as u64);
         self.not_before = Moment(self.not_before.0.saturating_sub(earned.0));
         self.renew(now, lease, ttl);
     }
 
-    /// The lease was renewed for `ttl` seconds.
+    /// Resets the lease's deadline to `ttl` seconds from `now`.
     pub fn renew(&mut self, now: Moment, lease: i64, ttl: i64) {
         self.set(now, lease, now + secs(ttl));
     }
 
-    /// The lease was revoked.
+    /// Stops tracking a revoked lease.
     pub fn remove(&mut self, lease: i64) {
         self.ends.0.remove(&lease);
         if self.bugs.has(SeededBug::RevokedLeaseKeepsDeadline) {
@@ -115,12 +114,13 @@ impl Deadlines {
         self.checkpointing.remove(&lease);
     }
 
-    /// The lease has expired, and its revocation is not applied yet.
+    /// Whether the lease has expired but its revocation has not been applied yet.
     pub fn is_expired(&self, now: Moment, lease: i64) -> bool {
         self.ends.0.get(&lease).is_some_and(|end| *end <= now)
     }
 
-    /// Whole seconds left, rounded down; negative if the revocation is late. None: not counted.
+    /// The lease's remaining TTL in whole seconds; negative if its revocation is overdue. `None` if the lease is not
+    /// tracked.
     pub fn remaining_secs(&self, now: Moment, lease: i64) -> Option<i64> {
         let end = *self.ends.0.get(&lease)?;
         let (left, late) = ((end - now).as_secs(), (now - end).as_secs());
@@ -131,7 +131,7 @@ impl Deadlines {
         self.ends.clone()
     }
 
-    /// When to call `expired` or `checkpoints` next.
+    /// When to call `poll_expired` or `checkpoints` next.
     pub fn next(&self) -> Option<Moment> {
         let expiry = self.expiries.first().map(|(at, _)| at.max(self.not_before));
         let checkpoint = self.checkpoints.first().map(|(at, _)| at.max(self.checkpoints_not_before));
@@ -156,7 +156,7 @@ impl Deadlines {
         batch
     }
 
-    /// The revocation could not be proposed; it is tried again soon.
+    /// Schedules a retry of a lease revocation that could not be proposed.
     pub fn refused(&mut self, now: Moment, lease: i64) {
         self.revoke_again(lease, now + REFUSED_PAUSE);
     }
@@ -166,7 +166,7 @@ impl Deadlines {
             .set(lease, if self.bugs.has(SeededBug::ExpiredNotRevoked) { Moment(u64::MAX) } else { at });
     }
 
-    /// The leases whose remaining time is to be noted now, at most a batch; in seconds, rounded up.
+    /// Returns up to one batch of due lease checkpoints, with the remaining TTLs rounded up to seconds.
     pub fn checkpoints(&mut self, now: Moment) -> Vec<LeaseCheckpoint> {
         let mut batch = Vec::new();
         if now < self.checkpoints_not_before {
@@ -189,12 +189,12 @@ impl Deadlines {
         batch
     }
 
-    /// A request was proposed that notes the time of these leases.
+    /// Records that a checkpoint request for these leases was proposed.
     pub fn checkpointing(&mut self, request: u64, leases: &[i64]) {
         self.checkpointing.extend(leases.iter().map(|lease| (*lease, request)));
     }
 
-    /// The request was applied.
+    /// Records that a lease checkpoint request was applied.
     pub fn checkpointed(&mut self, request: u64, leases: &[i64]) {
         for lease in leases {
             if self.checkpointing.get(lease) == Some(&request) {
@@ -203,7 +203,7 @@ impl Deadlines {
         }
     }
 
-    /// A proposed request may still note the time of this lease.
+    /// Whether a checkpoint of this lease is proposed but not yet applied.
     pub fn is_checkpointing(&self, lease: i64) -> bool {
         self.checkpointing.contains_key(&lease)
     }
@@ -227,7 +227,7 @@ fn secs(ttl: i64) -> Span {
     Span::secs(u64::try_from(ttl).unwrap_or(0))
 }
 
-/// Moves deadlines back, never forward, so that no second has more of them than may be revoked in one.
+/// Postpones deadlines so that at most `EXPIRIES_PER_SEC` leases expire per second. No deadline becomes earlier.
 fn spread(ends: &mut [(Moment, i64)]) {
     ends.sort_unstable();
     let gap = Span(Span::secs(1).0 / EXPIRIES_PER_SEC);
@@ -328,7 +328,7 @@ mod tests {
     fn clients_that_grant_short_leases_do_not_outrun_the_revocations() {
         let mut deadlines = counting(NEVER);
         let (mut revoked, mut left_max) = (0, 0);
-        // Ten leases each millisecond, for one second each.
+        // Grant ten leases per millisecond, each with a TTL of one second.
         for now in 0..10_000 {
             let now = Moment::default() + Span::millis(now);
             for _ in 0..10 {
@@ -376,8 +376,7 @@ mod tests {
         assert!(!deadlines.is_checkpointing(1));
     }
 
-    /// A lease costs a few steps in ordered maps, however many others there are, and no call returns more than a
-    /// batch.
+    /// Each lease costs only a few ordered-map operations, and no call returns more than one batch.
     #[test]
     fn many_leases_expire_in_batches() {
         let (mut deadlines, limits) = (counting(Span::secs(300)), Limits::default());

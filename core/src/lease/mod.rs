@@ -1,7 +1,7 @@
 //! Leases: keys that live only as long as a client renews their lease.
 //!
-//! `table` is the replicated part and knows no time. `deadlines` counts down, on the leader only, and hands out expired
-//! leases ([`Deadlines::expired`]); `replica::lease` proposes to revoke them.
+//! `table` is the replicated part and has no clock. `deadlines` counts down, on the leader only, and reports expired
+//! leases ([`Deadlines::poll_expired`]); `replica::lease` proposes their revocation.
 mod deadlines;
 mod schedule;
 mod table;

@@ -1,16 +1,16 @@
-//! One moment for each lease, in order.
+//! A timer queue with at most one timer per lease.
 use crate::Moment;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     queue: BTreeSet<(Moment, i64)>,
-    /// The moment under which each lease is in `queue`.
+    /// The time at which each lease is scheduled in `queue`.
     queued: BTreeMap<i64, Moment>,
 }
 
 impl Schedule {
-    /// Replaces the moment that the lease had.
+    /// Schedules the lease for `at`, replacing its previous timer.
     pub fn set(&mut self, lease: i64, at: Moment) {
         if let Some(before) = self.queued.insert(lease, at) {
             self.queue.remove(&(before, lease));
@@ -24,7 +24,7 @@ impl Schedule {
         }
     }
 
-    /// For `SeededBug::RevokedLeaseKeepsDeadline`: the lease is never due again, and its moment stays.
+    /// For `SeededBug::RevokedLeaseKeepsDeadline`: cancels the lease's timer, but leaks its entry in `queued`.
     pub fn unqueue(&mut self, lease: i64) {
         if let Some(&at) = self.queued.get(&lease) {
             self.queue.remove(&(at, lease));
@@ -35,7 +35,7 @@ impl Schedule {
         self.queue.first().copied()
     }
 
-    /// The first lease, if its moment has come. It stays until it gets another moment.
+    /// The earliest lease, if it is due. It stays queued until it is rescheduled or removed.
     pub fn due(&self, now: Moment) -> Option<i64> {
         self.first().filter(|(at, _)| *at <= now).map(|(_, lease)| lease)
     }

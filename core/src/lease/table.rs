@@ -1,4 +1,4 @@
-//! The replicated part of leases: which exist, their granted time, and their keys. It knows no current time.
+//! The replicated part of leases: their ids, granted TTLs and attached keys. It has no clock.
 use crate::{
     SeededBug, SeededBugs,
     store::tree::{Counted, Iter, Tree},
@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 #[derive(Clone, Debug)]
 pub struct Lease {
-    /// Granted time, in seconds.
+    /// The granted TTL, in seconds.
     pub ttl: i64,
-    /// Remaining seconds at the last checkpoint; 0 if there was none.
+    /// The remaining TTL at the last lease checkpoint, in seconds; 0 if there was no checkpoint.
     pub remaining_ttl: i64,
     keys: Tree<Bytes, ()>,
 }
@@ -18,7 +18,7 @@ pub struct Lease {
 impl Counted for Lease {}
 
 impl Lease {
-    /// The seconds that a new leader counts down.
+    /// The TTL from which a new leader counts down, in seconds.
     pub fn ttl_left(&self) -> i64 {
         if self.remaining_ttl > 0 { self.remaining_ttl } else { self.ttl }
     }
@@ -28,7 +28,7 @@ impl Lease {
         self.keys.iter().map(|(key, ())| key)
     }
 
-    /// The attached keys without the first `skipped`, which are not visited.
+    /// The attached keys after the first `skip_count`, which are skipped without iterating over them.
     pub fn keys_from(&self, skipped: usize) -> impl Iterator<Item = &Bytes> {
         let mut keys = self.keys.iter();
         if let Some(last) = skipped.checked_sub(1) {
@@ -43,7 +43,7 @@ impl Lease {
     }
 }
 
-/// All leases, ascending by id; ids may be negative. Clones share everything.
+/// All leases, sorted by id; ids may be negative. Clones share their structure, so cloning is cheap.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     leases: Tree<i64, Lease>,
@@ -64,7 +64,7 @@ impl Table {
         self.leases.insert(id, Lease { ttl, remaining_ttl, keys: Tree::new() });
     }
 
-    /// Raises granted times below the minimum, as etcd does with stored leases.
+    /// Raises every TTL to at least `ttl_min`, as etcd does when it loads leases.
     pub fn raise_ttls(&mut self, ttl_min: i64) {
         let short: Vec<i64> =
             self.iter().filter(|(_, lease)| lease.ttl < ttl_min).map(|(id, _)| *id).collect();
@@ -93,7 +93,7 @@ impl Table {
         self.leases.iter()
     }
 
-    /// From a place on in the order of ids as unsigned numbers: negative ids come last.
+    /// Iterates from position `from` in unsigned id order, so negative ids come last.
     pub fn by_bits(&self, from: usize) -> impl Iterator<Item = (&i64, &Lease)> {
         let mut others = self.leases.range(|id: &i64| *id < 0, |_: &i64| true);
         let mut negative = self.leases.range(|_: &i64| false, |id: &i64| *id < 0);
@@ -120,7 +120,7 @@ impl Table {
         self.leases.remove(&id).map(|(_, lease)| lease)
     }
 
-    /// Notes the remaining seconds of a lease; 0 means the granted time. Returns whether the lease exists.
+    /// Records a lease's remaining TTL in seconds; 0 means the granted TTL. Returns whether the lease exists.
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64) -> bool {
         self.leases.edit(&id, |lease| lease.remaining_ttl = remaining_ttl).is_some()
     }
@@ -130,12 +130,12 @@ impl Table {
         self.leases.edit(&id, |lease| lease.keys.insert(Bytes::copy_from_slice(key), ())).is_some()
     }
 
-    /// A put moved the key from one lease to another, or to none. Only the lease of the last put deletes the key.
+    /// Moves a key between leases after a put; id 0 means no lease. Only the lease of the last put deletes the key.
     pub fn reattach(&mut self, from: i64, to: i64, key: &[u8]) {
         if from != to && from != 0 && !self.bugs.has(SeededBug::ReattachWrongDelete) {
             self.detach(from, key);
         }
-        // The old version may name a lease that no longer exists.
+        // Attach even if the id is unchanged: the key's previous version may refer to a lease that no longer exists.
         if to != 0 {
             self.attach(to, key);
         }

@@ -1,18 +1,17 @@
 //! Prefetches records in batches.
 //!
-//! Each record is a separate allocation, and a large range spends much of its time on cache misses. The processor
-//! overlaps the misses of loads that follow each other.
+//! Each record is a separate allocation, so a large range spends much of its time on cache misses. The CPU overlaps the
+//! misses of back-to-back loads.
 use super::encoded::SHARED_BYTES;
 use crate::store::Record;
 use core::hint::black_box;
 
 pub const BATCH: usize = 32;
-/// The length of a cache line.
 const LINE: usize = 64;
-/// After this many consecutive lines, the hardware prefetcher takes over.
+/// After this many consecutive cache lines, the hardware prefetcher takes over.
 const LINES: usize = 6;
 
-/// Reads a byte of each of the first lines.
+/// Prefetches the first cache lines of `bytes` by reading one byte of each.
 #[inline]
 fn touch(bytes: &[u8]) -> u8 {
     let Some(last) = bytes.len().checked_sub(1) else { return 0 };
@@ -21,7 +20,7 @@ fn touch(bytes: &[u8]) -> u8 {
 
 /// Prefetches keys and revisions. Never waits for the disk.
 pub fn prefetch_heads(records: &[&Record]) {
-    // The second loop needs what the first has loaded.
+    // Two passes, because the second pass's loads depend on data that the first pass prefetches.
     records.iter().for_each(|record| record.fetch());
     records.iter().for_each(|record| record.fetch_cold());
 }
@@ -30,7 +29,7 @@ pub fn prefetch_heads(records: &[&Record]) {
 pub fn prefetch_values(records: &[&Record]) {
     let mut all = [&[][..]; BATCH];
     all.iter_mut().zip(records).for_each(|(bytes, record)| *bytes = record.encoded_bytes());
-    // A longer value is shared instead of copied.
+    // Skip long values: responses share them instead of copying them.
     let short = all.into_iter().filter(|bytes| bytes.len() < SHARED_BYTES);
     black_box(short.fold(0, |sum, bytes| sum ^ touch(bytes)));
 }

@@ -14,10 +14,10 @@ use detcd_proto::etcdserverpb::{
 /// Comparing this many bytes of a value takes about as long as visiting a record.
 const VALUE_BYTES_PER_VISIT: usize = 1024;
 
-/// The evaluation of one compare, in slices. No key of its range may change between the slices.
+/// Evaluates one compare incrementally. No key in its range may change between steps.
 #[derive(Clone, Debug)]
 pub(crate) struct Comparing {
-    /// The keys that are not compared yet. After the first slice it starts at a key that exists.
+    /// The keys that have not been compared yet. After the first step, the range starts at an existing key.
     rest: KeyRange,
 }
 
@@ -26,8 +26,8 @@ impl Comparing {
         Comparing { rest: KeyRange::new(guard.key.clone(), guard.range_end.clone()) }
     }
 
-    /// Whether the compare is true for its key, or for every key of its range; `None` if `budget` is used up first.
-    /// Compares at least one key, and subtracts its visits from `budget`.
+    /// Whether the compare holds for every key in its range; `None` if `budget` runs out first. Compares at least one
+    /// key, and subtracts the cost from `budget`.
     pub fn step(
         &mut self,
         keyspace: &Keyspace,
@@ -78,13 +78,15 @@ fn reads_value(guard: &Compare) -> bool {
     guard.target == CompareTarget::Value as i32
 }
 
-/// A missing key has the number 0 in every field, but no value: that compares as false even with the empty value.
+/// A missing key compares as 0 in every numeric field. A value compare on it is always false, even against the empty
+/// value.
 fn holds_for_none(guard: &Compare) -> bool {
     !reads_value(guard) && holds_for(guard, None)
 }
 
 fn holds_for(guard: &Compare, pair: Option<&Record>) -> bool {
-    // A missing operand, or one of another target, is 0 or empty. An unknown target compares as equal.
+    // An operand that is missing, or does not match the compare's target, counts as 0 or empty. An unknown target
+    // compares as equal.
     let against = |stored: fn(&Record) -> i64, given: i64| pair.map_or(0, stored).cmp(&given);
     let given = &guard.target_union;
     let ordering = match CompareTarget::try_from(guard.target) {

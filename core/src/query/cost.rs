@@ -1,4 +1,4 @@
-//! Estimates of what a request costs, from the counts in the trees. They read no value.
+//! Estimates the cost of a request from the counts in the trees, without reading any value.
 use super::{
     range,
     sort::{Entry, Order},
@@ -8,11 +8,11 @@ use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, range_request::SortTarget, request_op::Request,
 };
 
-/// A pair of a response as a message, beside its bytes.
+/// The memory overhead of a key-value pair in a response, in addition to its encoded bytes.
 const PAIR: u64 = 160;
 
-/// The records that a range is expected to visit. O(log n). Too low only for a page of a past revision with many
-/// versions between its pairs.
+/// Estimates the number of records that a range visits, in O(log n). Underestimates only a paginated read at a past
+/// revision that skips many versions between its results.
 pub fn visits_of_range(keyspace: &Keyspace, request: &RangeRequest) -> usize {
     if request.range_end.is_empty() {
         return 1;
@@ -27,11 +27,12 @@ pub fn visits_of_range(keyspace: &Keyspace, request: &RangeRequest) -> usize {
     if keyspace.is_newest(request.revision) {
         return page.min(keyspace.count(&interval, 0));
     }
-    // The count takes back the later changes, or walks the interval.
+    // Counting keys at a past revision either undoes the later changes or scans the range.
     page.saturating_add(keyspace.changes_after(request.revision)).min(keyspace.span(&interval))
 }
 
-/// Whether the compares and the dearer branch of a read-only transaction are expected to visit at most `most` records.
+/// Whether the compares and the more expensive branch of a read-only transaction are expected to visit at most
+/// `visits_max` records.
 pub fn is_txn_within(keyspace: &Keyspace, request: &TxnRequest, most: usize) -> bool {
     let mut compares = request.compare.iter().map(|guard| match guard.range_end.is_empty() {
         true => 1,
@@ -47,7 +48,7 @@ pub fn is_txn_within(keyspace: &Keyspace, request: &TxnRequest, most: usize) -> 
     })
 }
 
-/// Whether the deferred reads of a write are expected to visit at most `most` records.
+/// Whether the deferred reads of a write are expected to visit at most `visits_max` records.
 pub fn are_reads_within(reads: &[Read], most: usize) -> bool {
     let mut visits = reads.iter().map(|read| match read {
         Read::Pair(_) => 1,
@@ -56,7 +57,7 @@ pub fn are_reads_within(reads: &[Read], most: usize) -> bool {
     visits.try_fold(most, usize::checked_sub).is_some()
 }
 
-/// The memory in bytes for a range whose response is held as a whole. Extrapolated from at most `samples` records.
+/// Estimates the memory for a fully buffered range response, in bytes, from at most `samples` records.
 pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> u64 {
     if request.count_only {
         return 0;
@@ -72,33 +73,35 @@ pub fn of_range(keyspace: &Keyspace, request: &RangeRequest, samples: usize) -> 
             pairs += weight;
         }
     }
-    // One large value among the samples stands for many, but no response is larger than the keyspace.
+    // One large sampled value can inflate the estimate, so cap it at the size of the keyspace.
     let total = total.min(keyspace.bytes_total() + PAIR * keyspace.records() as u64);
-    // A sort by value first puts all cold records into file order. A merge sort holds each entry twice.
+    // Sorting by value first orders all on-disk records by file offset. Merge sort holds each entry twice.
     let sorted = match Order::of(request) {
         order if order.is_natural() => 0,
         order if order.target == SortTarget::Value => pairs,
         _ => pairs.min(limit.saturating_mul(2)),
     };
-    // Any of the pairs may be among the first of another order.
+    // With a custom sort order any pair can fall within the limit, so assume the longest.
     total.min(longest.saturating_mul(limit as u64)) + (2 * sorted * size_of::<Entry<'_>>()) as u64
 }
 
-/// Like [`of_range`], for the previous pairs of a delete. Its tombstones were paid for when the keys were admitted.
+/// Like [`range_memory`], for the `prev_kvs` of a delete. The memory for its tombstones was budgeted when the keys were
+/// written.
 pub fn of_delete(keyspace: &Keyspace, request: &DeleteRangeRequest, samples: usize) -> u64 {
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
     let read = RangeRequest { key, range_end, count_only: !request.prev_kv, ..RangeRequest::default() };
     of_range(keyspace, &read, samples)
 }
 
-/// The stored value that a put copies: into its record, or into its response.
+/// The bytes of the existing value that a put copies, for `ignore_value` and for `prev_kv`.
 pub fn of_put(keyspace: &Keyspace, request: &PutRequest) -> u64 {
     let copies = u64::from(request.ignore_value) + u64::from(request.prev_kv);
     let stored = if copies > 0 { keyspace.get(&request.key, 0) } else { None };
     copies * stored.map_or(0, |stored| stored.value_len() as u64)
 }
 
-/// Like [`of_range`], for the dearer branch. The operations share the samples; each gets at least one.
+/// Like [`range_memory`], for a transaction's more expensive branch. The operations share the samples; each gets at
+/// least one.
 pub fn of_txn(keyspace: &Keyspace, request: &TxnRequest, samples: usize) -> u64 {
     let samples = samples / (request.success.len() + request.failure.len()).max(1);
     let branches = [&request.success, &request.failure].map(|branch| {
