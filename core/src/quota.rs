@@ -1,20 +1,20 @@
 //! The quota (`--quota-backend-bytes`) and the cost of requests, as etcd counts them. `crate::state` enforces it.
 use detcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 
-/// etcd's default, which 0 stands for.
+/// etcd's default quota, used when `--quota-backend-bytes` is 0.
 const DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
-/// The cost of a put beside its key and value, in bytes.
+/// The quota cost of a put in addition to its key and value, in bytes.
 const PUT_OVERHEAD: i64 = 256;
 pub const GRANT_COST: i64 = 64;
 const ROOM_PERCENT: i64 = 90;
 
-/// The quota in bytes; negative: no limit.
+/// The quota in bytes, with 0 resolved to the default. A negative quota means no limit.
 pub fn effective(configured: i64) -> i64 {
     if configured == 0 { DEFAULT } else { configured }
 }
 
-/// The size that the keyspace would have as etcd's file, in bytes: whole pages, and four of them when it is empty.
-/// Never zero, because etcdctl divides by it.
+/// The size in bytes that the keyspace would have as a bbolt file: `used` rounded up to whole pages, plus the four
+/// pages of an empty file. Never zero, because etcdctl divides by it.
 pub fn image_bytes(used: u64) -> i64 {
     const PAGE: u64 = 4096;
     const PAGES_MIN: u64 = 4;
@@ -22,13 +22,13 @@ pub fn image_bytes(used: u64) -> i64 {
     i64::try_from(pages.saturating_mul(PAGE)).unwrap_or(i64::MAX)
 }
 
-/// Whether a request of this cost still fits. A cost of 0 always does.
+/// Whether a request of `cost` bytes fits within the quota. A cost of 0 always fits.
 pub fn available(used: u64, cost: i64, configured: i64) -> bool {
     let quota = effective(configured);
     cost == 0 || quota < 0 || image_bytes(used).saturating_add(cost) < quota
 }
 
-/// Whether an alarm can be cleared: there is so much room that the next few requests do not raise it again.
+/// Whether usage is far enough below the quota to clear NOSPACE without the next few requests raising it again.
 pub fn has_room(used: u64, configured: i64) -> bool {
     percent(used, configured) < ROOM_PERCENT
 }
@@ -45,7 +45,7 @@ pub fn put_cost(request: &PutRequest) -> i64 {
     PUT_OVERHEAD + request.key.len() as i64 + request.value.len() as i64
 }
 
-/// The higher cost of the two branches.
+/// The quota cost of a transaction: the cost of its more expensive branch.
 pub fn txn_cost(request: &TxnRequest) -> i64 {
     branch_cost(&request.success).max(branch_cost(&request.failure))
 }
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_request_that_would_reach_the_quota_does_not_fit() {
         assert!(available(99, 0, 100), "what is free always fits");
-        // An empty keyspace takes four pages, one with anything in it five.
+        // An empty keyspace takes four pages, a non-empty keyspace at least five.
         assert!(available(1, 10, 5 * 4096 + 11));
         assert!(!available(1, 10, 5 * 4096 + 10));
         assert!(available(1 << 40, 10, -1), "no limit");

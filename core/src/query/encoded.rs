@@ -1,4 +1,4 @@
-//! The answer to a range in its encoding, written once and without messages in between.
+//! Encodes a range response directly as protobuf bytes, without building `KeyValue` messages first.
 use super::{Pace, Pieces};
 use crate::store::{EncodedKv, Keyspace, Record, field_len};
 use alloc::{boxed::Box, vec::Vec};
@@ -11,26 +11,26 @@ use detcd_proto::{
 
 /// The length of a full chunk: a multiple of the usual HTTP/2 frame.
 const CHUNK_BYTES: usize = 4 * 16 * 1024;
-/// Values from this length on are shared with their records instead of copied.
+/// Values of at least this length are referenced from their records instead of copied into a chunk.
 pub(super) const SHARED_BYTES: usize = 16 * 1024;
-/// The room for what ends a full chunk: a pair without its value, or with a small one.
+/// Extra capacity for the key-value pair that overflows a chunk, including a value too small to be shared.
 const SPARE_BYTES: usize = SHARED_BYTES + 4096;
 
-/// A form of the response to a range.
+/// Collects the result of a range: as a protobuf message, as encoded bytes, or only as an encoded length.
 pub trait RangeAnswer: Default + Send + 'static {
     const READS_VALUES: bool = true;
-    /// Reserves memory for up to `pairs` pairs like `first`.
+    /// Reserves memory for up to `pairs` key-value pairs of about the size of `first`.
     fn expect(&mut self, _pairs: usize, _first: &Record, _keys_only: bool) {}
-    /// Returns the length of the pair's encoding.
+    /// Appends the record's key-value pair and returns its encoded length.
     fn add_pair(&mut self, record: &Record, keys_only: bool) -> usize;
-    /// Follows the last pair.
+    /// Sets the response's `more` and `count` fields. Call after the last key-value pair.
     fn end(&mut self, more: bool, count: i64);
     fn set_header(&mut self, _header: Option<ResponseHeader>) {}
 }
 
 impl RangeAnswer for RangeResponse {
     fn expect(&mut self, pairs: usize, _first: &Record, _keys_only: bool) {
-        // The number is only an upper bound.
+        // Cap the reservation, because `pairs` is only an upper bound.
         self.kvs.reserve_exact(pairs.min(CHUNK_BYTES / size_of::<KeyValue>()));
     }
 
@@ -50,7 +50,7 @@ impl RangeAnswer for RangeResponse {
     }
 }
 
-/// The length of an encoding without its header.
+/// Measures the encoded length of a range response, excluding its header.
 #[derive(Default)]
 struct Length(usize);
 
@@ -68,17 +68,17 @@ impl RangeAnswer for Length {
     }
 }
 
-/// A `RangeResponse` of which only the header is still a message.
+/// A `RangeResponse` that is already protobuf-encoded, except for its header.
 #[derive(Debug, Default)]
 pub struct EncodedRange {
     pub header: Option<ResponseHeader>,
-    /// Full chunks, and shared values.
+    /// The finished parts of the encoding, in order: filled buffers and zero-copy references to large values.
     chunks: Vec<Bytes>,
     open: Vec<u8>,
     unread: Option<Unread>,
 }
 
-/// The end of an encoded range, which is read while the response is sent.
+/// The remainder of a large range response, read lazily while the response is sent.
 #[derive(Debug)]
 pub struct Unread {
     pieces: Box<Pieces>,
@@ -86,7 +86,7 @@ pub struct Unread {
 }
 
 impl Unread {
-    /// The next chunks, and what is unread after them.
+    /// Reads and encodes the next chunks. Also returns the remaining tail, if any.
     pub async fn read(mut self, pace: &mut Pace) -> (Vec<Bytes>, Option<Unread>) {
         let piece: EncodedRange = self.pieces.read_next(pace).await;
         self.len -= piece.encoded_len();
@@ -95,8 +95,9 @@ impl Unread {
 }
 
 impl EncodedRange {
-    /// Reads about `held` bytes of a [`divisible`](super::divisible) range that is not only counted, and measures the
-    /// rest, which is then read `piece_bytes` at a time.
+    /// Encodes about the first `buffered_bytes` of a range and only measures the rest, which is later read
+    /// `piece_bytes` at a time. The request must pass [`check_divisible`](super::check_divisible) and must not be
+    /// `count_only`.
     pub async fn begin(
         keyspace: Keyspace,
         request: RangeRequest,
@@ -114,17 +115,17 @@ impl EncodedRange {
         answer
     }
 
-    /// The length of the encoding after the header.
+    /// The response's encoded length in bytes, excluding the header.
     pub fn encoded_len(&self) -> usize {
         self.held_len() + self.unread.as_ref().map_or(0, |unread| unread.len)
     }
 
-    /// The part of it that is in memory.
+    /// The number of encoded bytes that are already in memory.
     pub fn held_len(&self) -> usize {
         self.chunks.iter().map(Bytes::len).sum::<usize>() + self.open.len()
     }
 
-    /// The encoding after the header: the chunks that are ready, and the rest.
+    /// Splits the encoding, without the header, into the buffered chunks and the unread tail.
     pub fn into_chunks(mut self) -> (Vec<Bytes>, Option<Unread>) {
         if !self.open.is_empty() {
             self.chunks.push(self.open.into());

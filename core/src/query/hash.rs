@@ -1,4 +1,4 @@
-//! HashKV.
+//! Serves the HashKV request: a hash of the keyspace up to a revision.
 use super::header;
 use crate::{ClientError, View, store};
 use detcd_proto::etcdserverpb::HashKvResponse;
@@ -17,7 +17,7 @@ impl Hashing {
         Ok(Hashing { revision: view.keyspace.revision(), hashing })
     }
 
-    /// Visits at most `budget` changes; the response once none is left.
+    /// Hashes at most `budget` records. Returns the response once all records are hashed.
     pub fn step(&mut self, budget: usize) -> Option<HashKvResponse> {
         let hash = self.hashing.step(budget)?;
         Some(HashKvResponse {

@@ -1,8 +1,8 @@
-//! Reads on a [`View`](crate::View): Range, read-only transactions and HashKV, as functions of the request and a
-//! frozen state.
+//! Reads on a [`View`](crate::View): Range, read-only transactions and HashKV, as pure functions of the request and an
+//! immutable state.
 //!
-//! They run in slices ([`Pace`]) and know nothing of threads or quorums: for a linearizable read the caller first
-//! waits for a view that is new enough. Responses have only the revision in their header.
+//! Reads run in bounded slices ([`ReadBudget`]) and know nothing of threads or quorums: for a linearizable read, the
+//! caller first waits for a view that is recent enough. Response headers contain only the revision.
 mod ahead;
 mod compare;
 pub mod cost;
@@ -30,7 +30,7 @@ pub use txn::{read_deferred, read_txn, txn};
 
 use detcd_proto::etcdserverpb::ResponseHeader;
 
-/// A header with only a revision. The member that answers fills in the rest.
+/// A response header with only the revision set. The responding member fills in the other fields.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }

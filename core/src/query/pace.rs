@@ -1,7 +1,7 @@
-//! Divides a read into slices.
+//! Divides a read into slices of bounded work.
 //!
-//! A read is an `async fn` that borrows from its keyspace and waits for nothing: `Pending` only marks the end of a slice,
-//! and no waker is used. [`Sliced`] runs it slice by slice, [`at_once`] in one piece.
+//! A read is an `async fn` that borrows from its keyspace and awaits no I/O: `Pending` only marks the end of a slice,
+//! and no waker is used. [`SlicedRead`] runs a read slice by slice, [`run_to_completion`] without pausing.
 use crate::{Limits, store::Record};
 use alloc::{boxed::Box, sync::Arc};
 use core::{
@@ -11,10 +11,10 @@ use core::{
     task::{Context, Poll, Waker},
 };
 
-/// The weight of a cold value that may come from the disk, in records. A slice then has few page faults.
+/// The budget cost, in records, of an mmapped value that may miss the page cache. Limits page faults per slice.
 const UNCACHED_WEIGHT: usize = 16;
 
-/// A read's view of the page cache, which holds the cold values.
+/// Tells a read whether cold (mmapped) values are resident in the page cache.
 #[derive(Clone, Copy, Debug)]
 pub struct PageCache {
     /// Whether these bytes can be read without waiting for the disk. Costs a system call.
@@ -23,7 +23,7 @@ pub struct PageCache {
     pub is_trusted: bool,
 }
 
-/// The state of a read that other threads can see.
+/// The statistics of a running read, shared with other threads.
 #[derive(Debug, Default)]
 pub struct Progress {
     visited: AtomicUsize,
@@ -36,7 +36,7 @@ impl Progress {
         self.visited.load(Relaxed)
     }
 
-    /// Whether a checked value was not resident.
+    /// Whether a residency check found a value that was not in the page cache.
     pub fn missed_cache(&self) -> bool {
         self.missed_cache.load(Relaxed)
     }
@@ -48,28 +48,28 @@ struct Amount {
     bytes: usize,
 }
 
-/// The budget of a read.
+/// Limits the records and bytes that a read processes before it yields.
 #[derive(Debug)]
 pub struct Pace {
     spent: Amount,
     budget: Amount,
-    /// The budget of each later slice.
+    /// The budget of every slice after the first.
     next_budget: Amount,
     cache: PageCache,
-    /// While the read is on a serving thread: the residency checks that it may still make.
+    /// How many more page cache residency checks an inline read may make. `None` on the worker pool.
     checks: Option<usize>,
     progress: Option<Arc<Progress>>,
 }
 
 impl Pace {
-    /// For a read that runs on the worker pool from its start.
+    /// The budget for a read that runs entirely on the worker pool.
     pub fn pooled(limits: &Limits, cache: PageCache, progress: Arc<Progress>) -> Pace {
         let budget = Amount { records: limits.range_slice_pairs, bytes: limits.range_slice_bytes };
         let spent = Amount::default();
         Pace { spent, budget, next_budget: budget, cache, checks: None, progress: Some(progress) }
     }
 
-    /// For a read whose first slice runs on a serving thread. That slice ends before a value that may need the disk.
+    /// The budget for a read that starts on a serving thread. The read yields before any value that may need disk I/O.
     pub fn inline(limits: &Limits, cache: PageCache, progress: Arc<Progress>) -> Pace {
         let mut pace = Pace::pooled(limits, cache, progress);
         pace.budget = Amount { records: limits.read_inline_records, bytes: limits.read_inline_bytes };
@@ -77,14 +77,14 @@ impl Pace {
         pace
     }
 
-    /// Never ends a slice.
+    /// A budget with which the read never yields.
     pub fn unlimited() -> Pace {
         let budget = Amount { records: usize::MAX, bytes: usize::MAX };
         let cache = PageCache { is_resident: |_| true, is_trusted: true };
         Pace { spent: Amount::default(), budget, next_budget: budget, cache, checks: None, progress: None }
     }
 
-    /// Charges work, in a new slice if the budget of this one is spent.
+    /// Charges work to the budget, yielding first if the current slice's budget is exhausted.
     #[inline]
     pub(super) async fn spend(&mut self, records: usize, bytes: usize) {
         if self.is_spent() {
@@ -109,7 +109,7 @@ impl Pace {
         self.spent.bytes >= self.budget.bytes
     }
 
-    /// Must precede the first access to the value of a record.
+    /// Yields if reading the record's value could block a serving thread on disk I/O. Call before accessing the value.
     #[inline]
     pub(super) async fn before_value(&mut self, record: &Record) {
         if record.is_cold() && !self.admits_cold(record) {
@@ -159,7 +159,7 @@ impl Drop for Pace {
     }
 }
 
-/// A read that owns its keyspace and its [`Pace`], and can move to another thread between slices.
+/// A read that owns its keyspace and its [`ReadBudget`], so it can move to another thread between slices.
 pub struct Sliced<T>(Pin<Box<dyn Future<Output = T> + Send>>);
 
 impl<T> Sliced<T> {
@@ -180,7 +180,7 @@ fn step<T>(read: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Option<T> {
     }
 }
 
-/// Runs all slices of a read.
+/// Polls a read until it completes, without pausing between slices.
 pub fn at_once<T>(read: impl Future<Output = T>) -> T {
     let mut read = pin!(read);
     loop {

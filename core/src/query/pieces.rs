@@ -1,6 +1,6 @@
-//! Answers a range in pieces, so that a large response is never in memory as a whole.
+//! Produces a range response in pieces, so that a large response is never in memory as a whole.
 //!
-//! All pieces come from one frozen state. Together they are the response of [`range`](super::range).
+//! All pieces come from one immutable state. Concatenated, they equal the response of [`range`](super::range).
 use super::{Pace, RangeAnswer, header, range, scan, sort::Order};
 use crate::{ClientError, KeyRange, store::Keyspace};
 use alloc::vec;
@@ -11,26 +11,26 @@ use detcd_proto::{
     mvccpb::KeyValue,
 };
 
-/// The remaining pieces of one range.
+/// A cursor that yields a range response piece by piece.
 #[derive(Clone, Debug)]
 pub struct Pieces {
     keyspace: Keyspace,
     request: RangeRequest,
-    /// The remaining interval; none once the last piece was returned.
+    /// The key range that is still to be read. `None` once the last piece was returned.
     rest: Option<KeyRange>,
     /// For a range that had to be sorted as a whole: the remaining pairs, and the other fields of the last piece.
     sorted: Option<(vec::IntoIter<KeyValue>, RangeResponse)>,
-    /// The number of pairs still to return.
+    /// How many more key-value pairs the request's limit allows.
     wanted: usize,
     given: usize,
-    /// The maximum of pairs in the next piece. Grows while pieces are small.
+    /// The maximum number of key-value pairs in the next piece. Doubles while pieces stay under half the byte limit.
     pairs_max: usize,
-    /// A piece ends once its pairs have this many bytes.
+    /// Soft byte limit of a piece: the key-value pair that reaches the limit is the piece's last.
     pub(super) bytes: usize,
 }
 
-/// Whether the first pairs are known before the whole range was read. [`ClientError::StreamSorted`] or
-/// [`ClientError::StreamFiltered`] if not.
+/// Checks that results can be returned before the whole range is read. Fails with [`ClientError::StreamSorted`] or
+/// [`ClientError::StreamFiltered`].
 pub fn divisible(request: &RangeRequest) -> Result<(), ClientError> {
     if !Order::of(request).is_natural() {
         Err(ClientError::StreamSorted)
@@ -41,18 +41,18 @@ pub fn divisible(request: &RangeRequest) -> Result<(), ClientError> {
     }
 }
 
-/// Whether etcd streams this range: [`divisible`] ones, and those with a sort target but no sort order.
+/// Checks that etcd would stream this range: it passes [`check_divisible`], or is unfiltered and has no sort order.
 pub fn streamable(request: &RangeRequest) -> Result<(), ClientError> {
     let is_unordered = request.sort_order == SortOrder::None as i32;
     if is_unordered && !range::has_filters(request) { Ok(()) } else { divisible(request) }
 }
 
 impl Pieces {
-    /// Pieces of about `bytes` bytes for a [`streamable`] range at a readable revision. The first has at most `pairs_max`
-    /// pairs.
+    /// Splits a range into pieces of about `bytes` bytes, the first with at most `pairs_max` key-value pairs. The
+    /// request must pass [`check_streamable`], and its revision must be readable.
     pub fn new(keyspace: Keyspace, request: RangeRequest, pairs_max: usize, bytes: usize) -> Pieces {
         let (rest, wanted) = (Some(range::interval(&request)), range::limit(&request).unwrap_or(usize::MAX));
-        // Only the last piece may be empty.
+        // A limit of zero would yield empty pieces, and only the last piece may be empty.
         let (pairs_max, bytes) = (pairs_max.max(1), bytes.max(1));
         Pieces { keyspace, request, rest, sorted: None, wanted, given: 0, pairs_max, bytes }
     }
@@ -61,7 +61,7 @@ impl Pieces {
         self.rest.is_none()
     }
 
-    /// Only the last piece has a header, the count, and whether the limit left pairs out.
+    /// Returns the next piece of the response. Only the last piece has `header`, `count` and `more` set.
     pub async fn next_piece(&mut self, pace: &mut Pace) -> Option<RangeResponse> {
         self.rest.as_ref()?;
         if Order::of(&self.request).is_natural() && !self.request.count_only {
@@ -90,7 +90,7 @@ impl Pieces {
         Some(RangeResponse { kvs, ..RangeResponse::default() })
     }
 
-    /// The next piece of a [`divisible`] range that is not only counted.
+    /// Reads the next piece of a range that passes [`check_divisible`] and is not `count_only`.
     pub(super) async fn read_next<A: RangeAnswer>(&mut self, pace: &mut Pace) -> A {
         let mut piece = A::default();
         let Some(rest) = self.rest.take() else { return piece };

@@ -1,4 +1,4 @@
-//! Range with its options.
+//! Evaluates Range requests, including limits, sorting and revision filters.
 use super::{
     Pace, RangeAnswer,
     ahead::{BATCH, prefetch_heads},
@@ -12,16 +12,17 @@ use crate::{
 use alloc::vec::Vec;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, range_request::SortTarget};
 
-/// Readahead pays if a sort by value needs at least one in this many of the stored values.
+/// A sort by value uses readahead if it reads at least 1/`READAHEAD_DENSITY_DIVISOR` of the stored values.
 const DENSE_ONE_IN: usize = 8;
 
-/// Evaluates a range in one piece. [`ClientError::FutureRev`] or [`ClientError::Compacted`] if the revision cannot be read.
+/// Evaluates a range without yielding. Fails with [`ClientError::FutureRev`] or [`ClientError::Compacted`] if the
+/// revision cannot be read.
 pub fn range(view: &View, request: &RangeRequest) -> Result<RangeResponse, ClientError> {
     view.keyspace.readable(request.revision)?;
     Ok(range_in(&view.keyspace, request))
 }
 
-/// [`range`] for a revision that is known to be readable.
+/// Evaluates a range whose revision is already known to be readable.
 pub(crate) fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
     if request.range_end.is_empty() {
         get(keyspace, request)
@@ -30,7 +31,7 @@ pub(crate) fn range_in(keyspace: &Keyspace, request: &RangeRequest) -> RangeResp
     }
 }
 
-/// [`read`] for a single key, without a budget.
+/// Evaluates a Range request for a single key, without yielding.
 pub fn get<A: RangeAnswer>(keyspace: &Keyspace, request: &RangeRequest) -> A {
     let (mut answer, found) = (A::default(), keyspace.get(&request.key, request.revision));
     if let Some(record) = found.filter(|record| !request.count_only && passes(request, record)) {
@@ -47,7 +48,7 @@ pub async fn read<A: RangeAnswer>(keyspace: &Keyspace, request: &RangeRequest, p
     let (interval, at, mut answer) = (interval(request), request.revision, A::default());
     let (most, mut room) = (limit(request).unwrap_or(usize::MAX), usize::MAX);
     let order = Order::of(request);
-    // The count is known if the walk has reached the end of the interval.
+    // A scan that reaches the end of the key range also yields the count, which saves a second pass.
     let (more, count) = if request.count_only {
         (false, None)
     } else if !has_filters(request) && (order.is_natural() || walks_backwards(keyspace, request)) {
@@ -81,11 +82,11 @@ pub async fn read<A: RangeAnswer>(keyspace: &Keyspace, request: &RangeRequest, p
     answer
 }
 
-/// The pairs of a sorted or filtered response, in its order.
+/// The records that a sorted or filtered range returns, in response order.
 struct Selection<'a> {
     records: Vec<&'a Record>,
     more: bool,
-    /// The number of pairs in the interval, if all were visited.
+    /// The number of keys in the range, or `None` if the scan stopped early.
     count: Option<usize>,
 }
 
@@ -96,13 +97,13 @@ async fn select<'a>(
     pace: &mut Pace,
 ) -> Selection<'a> {
     let (order, most) = (Order::of(request), limit(request).unwrap_or(usize::MAX));
-    // Like etcd, read one pair more than the limit before sorting, unless the order or a filter needs all.
+    // Like etcd, read only `limit + 1` keys before sorting, unless the sort order or a filter requires a full scan.
     let stops_early = order.is_natural() || !(order.was_asked_for || has_filters(request));
     let wanted = if stops_early { most.saturating_add(1) } else { usize::MAX };
     let mut pairs = keyspace.range(interval, request.revision);
     let is_dense = wanted.min(pairs.keys_max()) >= keyspace.records() / DENSE_ONE_IN;
     let mut sorter = Sorter::new(order, most);
-    // Files hold cold values by revision. In that order, readahead replaces a page fault for each value.
+    // Files store mmapped values by revision. Reading in that order lets readahead avoid a page fault per value.
     let mut in_file_order =
         Sorter::new(Order { target: SortTarget::Mod, descending: false, was_asked_for: true }, usize::MAX);
     let (mut records, mut batch, mut walked, mut matched) = (Vec::new(), Vec::new(), 0, 0);
@@ -137,7 +138,7 @@ async fn select<'a>(
     Selection { records, more: matched > most, count: (matched < wanted).then_some(walked) }
 }
 
-/// Whether the order is descending by key, in a state that the tree can walk from its end.
+/// Whether a reverse scan can replace sorting: the request is descending by key and reads the latest revision.
 pub(super) fn walks_backwards(keyspace: &Keyspace, request: &RangeRequest) -> bool {
     let order = Order::of(request);
     order.target == SortTarget::Key && order.descending && keyspace.is_newest(request.revision)
@@ -147,7 +148,7 @@ pub(super) fn interval(request: &RangeRequest) -> KeyRange {
     KeyRange::new(request.key.clone(), request.range_end.clone())
 }
 
-/// The maximum number of pairs, if there is one.
+/// The request's limit on returned keys, or `None` if it is unlimited.
 pub(super) fn limit(request: &RangeRequest) -> Option<usize> {
     usize::try_from(request.limit).ok().filter(|limit| *limit > 0)
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use detcd_proto::{Message as _, etcdserverpb::Compare};
 use proptest::prelude::*;
 
-/// The definition: fetch, filter, sort stably, cut.
+/// A naive reference implementation of Range: fetch, filter, sort stably, truncate.
 fn reference(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
     let keys = (0..KEYS).map(key).filter(|key| interval(request).contains(key));
     let all: Vec<&Record> = keys.filter_map(|key| keyspace.get(&key, request.revision)).collect();
@@ -37,14 +37,14 @@ fn reference(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
 }
 
 const KEYS: u8 = 80;
-/// Some differ only after the bytes that a sort key holds, or by a trailing zero.
+/// Edge cases for sorting: values that differ only after the sort key's 8-byte prefix, or by a trailing zero.
 const VALUES: [&[u8]; 7] = [b"", b"\0", b"a", b"a\0", b"same prefix 1", b"same prefix 2", b"\xff"];
 
 fn key(nth: u8) -> Bytes {
     vec![b'k', nth].into()
 }
 
-/// Revisions of several changes each, so that sort keys tie. One key has a long history.
+/// Generates keyspaces with several changes per revision, so that sort keys tie. One key has a long history.
 fn keyspaces() -> impl Strategy<Value = Keyspace> {
     let change = (prop_oneof![1 => Just(7), 4 => 0..KEYS], 0..VALUES.len() + 2);
     (prop::collection::vec(prop::collection::vec(change, 1..6), 0..90), any::<bool>()).prop_map(
@@ -129,7 +129,7 @@ proptest! {
             let encoded = loop {
                 let before = progress.visited();
                 let done = sliced.step();
-                // The last step of a slice can be a batch, or a key with a long history.
+                // A slice may overshoot its budget by one batch, or by one key with a long history.
                 prop_assert!(progress.visited() - before < records + BATCH + 1);
                 if let Some(done) = done {
                     break done;

@@ -1,4 +1,4 @@
-//! The paced parts of every range: walking an interval, counting it, and adding records to a response.
+//! The budgeted steps of a range read: scanning keys, counting them, and adding records to a response.
 use super::{
     Pace, RangeAnswer,
     ahead::{BATCH, prefetch_heads, prefetch_values},
@@ -9,7 +9,8 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// Replaces `batch` with the next pairs, at most `most`, and prefetches their heads. Empty at the end of the interval.
+/// Refills `batch` with at most `pairs_max` records and prefetches their keys and revisions. Leaves `batch` empty at
+/// the end of the key range.
 pub async fn next_batch<'a>(
     pairs: &mut Pairs<'a>,
     most: usize,
@@ -39,7 +40,7 @@ pub async fn count(keyspace: &Keyspace, interval: &KeyRange, at: i64, pace: &mut
     counting.count()
 }
 
-/// Adds a batch of records to `answer`, until their encodings have used up `room` bytes. Returns how many it added.
+/// Adds records to `response` until their encodings have used up `bytes_left`. Returns the number added.
 pub async fn add_batch<A: RangeAnswer>(
     batch: &[&Record],
     keys_only: bool,
@@ -67,8 +68,8 @@ pub async fn add_batch<A: RangeAnswer>(
     batch.len()
 }
 
-/// Adds the first pairs of an interval to `answer`: at most `most`, and none after the pair that uses up `room` bytes.
-/// Returns their number, and the first pair that is left.
+/// Adds at most `pairs_max` leading key-value pairs to `response`, stopping once `bytes_left` is used up. Returns the
+/// number added and the first record that was not added.
 pub async fn add_first<'a, A: RangeAnswer>(
     mut pairs: Pairs<'a>,
     (most, keys_only): (usize, bool),

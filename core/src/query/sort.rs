@@ -12,7 +12,7 @@ use detcd_proto::etcdserverpb::{
 pub(super) struct Order {
     pub target: SortTarget,
     pub descending: bool,
-    /// The request names an order. A target alone sorts too, but only the pairs within the limit.
+    /// Whether the request sets `sort_order`. A `sort_target` alone also sorts, but only the keys within the limit.
     pub was_asked_for: bool,
 }
 
@@ -26,7 +26,7 @@ impl Order {
         }
     }
 
-    /// Whether this is the keyspace's own order.
+    /// Whether the order is ascending by key, which needs no sorting.
     pub fn is_natural(self) -> bool {
         self.target == SortTarget::Key && !self.descending
     }
@@ -35,20 +35,20 @@ impl Order {
 /// A record with its sort key, so that most comparisons follow no pointer.
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a> {
-    /// Ascends in the requested order. For a sort by value it has only the first bytes.
+    /// The sort key, ascending in the requested order. For a sort by value it holds only the first 8 bytes.
     rank: u64,
-    /// The position in key order, which decides ties.
+    /// The record's position in key order, used to break ties.
     pub nth: usize,
     pub record: &'a Record,
 }
 
-/// Collects records, in any order, and keeps the first `most` of the sort order.
+/// A top-k sorter: accepts records in any order and keeps the first `limit` in sort order.
 pub(super) struct Sorter<'a> {
     order: Order,
     most: usize,
     entries: Vec<Entry<'a>>,
     spare: Vec<Entry<'a>>,
-    /// `most` entries are known to come no later than this one.
+    /// The last of the top `limit` entries at the previous sort. Records that sort after it are discarded.
     threshold: Option<Entry<'a>>,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Sorter<'a> {
         Sorter { order, most, entries: Vec::new(), spare: Vec::new(), threshold: None }
     }
 
-    /// `value`: the verified value, for a sort by value.
+    /// Adds a record. `value` is its checksum-verified value, and is used only for a sort by value.
     pub async fn add(&mut self, nth: usize, record: &'a Record, value: &[u8], pace: &mut Pace) {
         let unsigned = |number: i64| number.cast_unsigned() ^ (1 << 63);
         let rank = match self.order.target {
@@ -97,7 +97,7 @@ impl<'a> Sorter<'a> {
         a.rank.cmp(&b.rank).then_with(by_value).then(a.nth.cmp(&b.nth)).is_lt()
     }
 
-    /// A bottom-up merge sort: the sorts of the standard library cannot be interrupted.
+    /// A bottom-up merge sort, because the standard library's sorts cannot yield between slices.
     async fn sort(&mut self, pace: &mut Pace) {
         let mut width = 1;
         while width < self.entries.len() {

@@ -1,4 +1,4 @@
-//! A member's state for tests of reads.
+//! State fixtures for the query tests.
 use crate::{
     ClusterId, Config, Member, MemberId,
     state::State,
@@ -18,7 +18,7 @@ pub fn empty() -> State {
     State::new(&Config::new(me, ClusterId(1), Vec::new()))
 }
 
-/// The same keyspace with all values in a file.
+/// A copy of `keyspace` whose values are all backed by an in-memory checkpoint file.
 pub fn cold(keyspace: &Keyspace) -> Keyspace {
     let (mut packer, mut file) = (Packer::new(true), Vec::new());
     for record in keyspace.changes(0) {

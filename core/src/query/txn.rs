@@ -10,15 +10,15 @@ use detcd_proto::etcdserverpb::{
     ResponseOp, TxnRequest, TxnResponse, request_op::Request, response_op::Response,
 };
 
-/// [`read_txn`] in one piece.
+/// Evaluates a read-only transaction without yielding.
 pub fn txn(view: &View, request: &TxnRequest) -> Result<TxnResponse, ClientError> {
     at_once(read_txn(&view.keyspace, request, &mut Pace::unlimited()))
 }
 
-/// Evaluates in slices a transaction for which [`is_read_only`](crate::command::check::is_read_only) is true.
+/// Evaluates a [read-only](crate::command::check::is_read_only) transaction, yielding between slices.
 ///
 /// # Panics
-/// If it has anything but ranges in it.
+/// If the chosen branch contains an operation other than a range.
 pub async fn read_txn(
     keyspace: &Keyspace,
     request: &TxnRequest,
@@ -44,7 +44,7 @@ pub async fn read_txn(
     Ok(TxnResponse { header: header(keyspace.revision()), succeeded, responses })
 }
 
-/// [`Deferred::complete`] in slices.
+/// Evaluates the reads that a write's response needs, like [`Deferred::complete`], but yields between slices.
 pub async fn read_deferred(mut deferred: Deferred, pace: &mut Pace) -> Reply {
     let mut results = Vec::with_capacity(deferred.reads.len());
     for read in core::mem::take(&mut deferred.reads) {
@@ -63,8 +63,8 @@ pub async fn read_deferred(mut deferred: Deferred, pace: &mut Pace) -> Reply {
     deferred.complete_with(results)
 }
 
-/// Whether a range inside a transaction may read at this revision. Unlike for a plain range, negative ones are
-/// compacted.
+/// Checks that a range inside a transaction may read at `revision`. Unlike in a plain range, a negative revision counts
+/// as compacted.
 pub(crate) fn readable_in_txn(keyspace: &Keyspace, revision: i64) -> Result<(), ClientError> {
     if revision > keyspace.revision() {
         Err(ClientError::FutureRev)

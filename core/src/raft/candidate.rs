@@ -1,4 +1,4 @@
-//! Campaigns: the pre-vote, the election, and the counting of votes. Raft 5.2; pre-votes: Ongaro's thesis 9.6.
+//! Campaigns: pre-vote, election and vote counting. Raft paper §5.2; PreVote: Ongaro's thesis §9.6.
 use super::{Ballot, Raft, Role, message, quorum::VoteResult, trace::Point};
 use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::collections::BTreeMap;
@@ -7,7 +7,7 @@ use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Debug, Default)]
 pub struct Candidate {
-    /// The first answer of each member counts.
+    /// Whether each voter granted its vote. Only a voter's first response counts.
     votes: BTreeMap<MemberId, bool>,
 }
 
@@ -15,14 +15,14 @@ pub struct Candidate {
 pub(super) enum Campaign {
     PreVote,
     Election,
-    /// The old leader asked for it: there is no pre-vote, and voters answer although their leader works.
+    /// A leadership transfer: skips the pre-vote, and voters respond even if they have a live leader.
     Transfer,
 }
 
 impl Raft {
     pub(super) fn campaign_by_timer(&mut self, now: Moment) {
-        // Before its ballot is durable a member can neither win nor ask, and another ballot would have to wait behind
-        // this one: with a disk slower than the timer, for ever.
+        // Until its term and vote are durable, a member can neither request votes nor win. A new campaign would queue
+        // another write, so a disk slower than the election timeout would cause a livelock.
         if self.has_unapplied_conf_change() || !self.durability.ballot_is_durable(self.ballot) {
             let heard = self.heard;
             self.restart_election_timer(now);
@@ -32,7 +32,7 @@ impl Raft {
         self.campaign(now, if self.settings.pre_vote { Campaign::PreVote } else { Campaign::Election });
     }
 
-    /// Lets a member that has just started campaign earlier: a leader would be heard within two heartbeats.
+    /// Shortens the first election timeout after startup: an existing leader would be heard within two heartbeats.
     pub fn advance_election(&mut self, now: Moment) {
         if self.is_leader() || self.leader.is_some() {
             return;
@@ -71,7 +71,7 @@ impl Raft {
         self.count_own_vote(now);
     }
 
-    /// A candidate's own vote counts once it is durable. A pre-vote promises nothing and counts at once.
+    /// A candidate's own vote counts once it is durable. A pre-vote promises nothing and counts immediately.
     pub(super) fn count_own_vote(&mut self, now: Moment) {
         let counts = match &self.role {
             Role::PreCandidate(_) => true,
@@ -92,7 +92,7 @@ impl Raft {
     ) {
         let is_pre_vote = kind == MessageType::MsgPreVoteResp;
         let is_for_this_campaign = match &self.role {
-            // A granted pre-vote has the term it is for, a rejected one the voter's own.
+            // A granted pre-vote carries the proposed term, whereas a rejection carries the voter's current term.
             Role::PreCandidate(_) => {
                 let is_term = m.term == self.ballot.term + 1 || self.bugs.has(SeededBug::PrevoteLocalTerm);
                 is_pre_vote && (m.reject || is_term)
@@ -105,8 +105,8 @@ impl Raft {
         }
     }
 
-    /// A rejected vote carries the voter's commit index, in any term: a log that has the same entry there has the same
-    /// entries before it.
+    /// Adopts the commit index in a vote rejection, if the local log has the same entry at that index. The Log Matching
+    /// Property makes this safe in any term.
     pub(super) fn handle_commit_hint(&mut self, m: &Message) {
         if !self.is_leader() && self.log.term(m.commit) == Some(m.log_term) {
             self.commit_to(m.commit);
@@ -117,7 +117,7 @@ impl Raft {
         let (Role::PreCandidate(candidate) | Role::Candidate(candidate)) = &mut self.role else { return };
         let votes = &mut candidate.votes;
         if self.bugs.has(SeededBug::DupVotes) && voter != self.id && votes.contains_key(&voter) {
-            // The second answer of a voter counts for one that has not answered.
+            // Seeded bug: count a duplicate response as the vote of a member that has not responded.
             let silent = self.membership.all_voters().into_iter().find(|member| !votes.contains_key(member));
             votes.extend(silent.map(|silent| (silent, granted)));
         }
@@ -128,7 +128,7 @@ impl Raft {
             VoteResult::Won if matches!(self.role, Role::PreCandidate(_)) => {
                 self.campaign(now, Campaign::Election);
             }
-            // Votes for a term that this member asked for before a crash, and that its disk forgot.
+            // These votes were requested before a crash in which the disk lost the term. Wait until it is durable.
             VoteResult::Won if !self.durability.ballot_is_durable(self.ballot) => {}
             VoteResult::Won => self.become_leader(now),
         }

@@ -1,5 +1,5 @@
-//! Membership changes: whether a leader may propose one, and [`Raft::apply_conf_change`], where a committed one takes
-//! effect. Raft 6 and Ongaro's thesis 4; `membership` computes the next configuration.
+//! Membership changes: whether a leader may propose a change, and [`Raft::apply_conf_change`], where a committed change
+//! takes effect. Raft paper §6 and Ongaro's thesis §4; `membership` computes the next configuration.
 use super::{Membership, Progress, Raft, Role, membership, trace::Point};
 use crate::{ClientError, Moment, Note, SeededBug};
 use detcd_proto::{
@@ -19,7 +19,7 @@ impl Raft {
         if self.may_change_membership(&change) {
             self.append_conf_change(entry);
         } else {
-            // As in etcd: an entry that changes nothing takes the place in the log.
+            // As in etcd, a disallowed membership change is replaced by a no-op entry.
             self.append_own(Entry::default());
         }
         Ok(())
@@ -40,7 +40,7 @@ impl Raft {
         }
     }
 
-    /// Leaves a joint configuration that was applied and is to be left automatically.
+    /// Proposes to leave the joint configuration once it is applied, if `auto_leave` is set.
     pub(super) fn leave_joint_when_due(&mut self) {
         let leave = ConfChangeV2::default();
         let Role::Leader(leader) = &self.role else { return };
@@ -50,8 +50,8 @@ impl Raft {
         }
     }
 
-    /// To be called for every membership change that `take_committed` handed out, before the next entry is applied;
-    /// for one that the application refuses, with member id 0 in its place, or not at all.
+    /// Applies a membership change returned by `take_committed`. Call before applying the next entry. If the
+    /// application rejects the change, pass it with member ID 0 or skip the call.
     pub fn apply_conf_change(&mut self, now: Moment, change: &ConfChangeV2) -> ConfState {
         self.conf_change_open = false;
         match self.membership.changed(change) {
@@ -67,7 +67,7 @@ impl Raft {
         self.membership.conf_state()
     }
 
-    /// Like [`Raft::apply_conf_change`], for a change in the older form.
+    /// Like [`Raft::apply_conf_change`], for the legacy single-member `ConfChange`.
     pub fn apply_conf_change_v1(&mut self, now: Moment, change: &ConfChange) -> ConfState {
         self.apply_conf_change(now, &membership::widened(change))
     }
@@ -94,7 +94,7 @@ impl Raft {
             Role::Leader(leader) => {
                 let (membership, id) = (&self.membership, self.id);
                 let others = membership.all().into_iter().filter(|member| *member != id);
-                // A new member had no chance to be heard yet: the next quorum check must not miss it.
+                // A new member has had no chance to respond yet, so the next quorum check counts it as active.
                 let is_active = !self.bugs.has(SeededBug::RecentActiveUnset);
                 leader.progress.set_members(others, || Progress::new(last, is_active));
                 let is_target_lost =
@@ -110,7 +110,7 @@ impl Raft {
         }
     }
 
-    /// Whether a committed membership change is not applied yet: this member does not know which voters to ask.
+    /// Whether a committed membership change is not applied yet, so that a campaign would use a stale voter set.
     pub(super) fn has_unapplied_conf_change(&self) -> bool {
         self.conf_change_open
             || self.is_restoring()

@@ -1,25 +1,24 @@
-//! The part of the log, term and vote that survives power loss, and the messages that must wait for it.
+//! Tracks how much of the log, term and vote is durable, and holds back the messages that depend on them.
 //!
-//! There is one write at a time, with all new entries, and term and vote if they changed. The commit index goes along
-//! with other writes, and causes one of its own only when it covers a membership change. Two rules follow:
+//! One WAL write is in flight at a time. It carries all new entries, and the term and vote if they changed. The commit
+//! index piggybacks on other writes, and triggers a write only when it covers a membership change. Two rules follow:
 //!
-//! * No message leaves while the term and vote that it was made under are not durable. If they change first, the
-//!   message is dropped: it spoke for a member of an earlier term.
-//! * `durable` is an index that is cut back whenever the log is. A write that finishes after its entries were
-//!   replaced therefore counts only for those that still stand.
+//! - No message is sent until the term and vote that it was created under are durable. If they change first, the
+//!   message is stale and is dropped.
+//! - `durable_index` is lowered whenever the log is truncated. A write that completes after its entries were
+//!   overwritten therefore counts only for the surviving entries.
 use super::{Ballot, Log};
 use crate::{Moment, SeededBug, SeededBugs};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, HardState, Message, SnapshotMetadata};
 
-/// Written as a whole, in this order: the snapshot behind which the log begins anew, entries (they replace those with
-/// the same or a higher index; none beside a snapshot), then the hard state. A snapshot without its hard state does
-/// not count.
+/// One WAL write, in this order: a snapshot that resets the log, entries, then the hard state. Entries overwrite stored
+/// entries from their index on, and never accompany a snapshot. A snapshot is invalid without its hard state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
-    /// Consecutive; to be passed to `Raft::persisted`.
+    /// The write's sequence number. Pass it to `Raft::on_persisted` once the write is durable.
     pub number: u64,
-    /// A snapshot whose contents are durable already. It voids the log behind its index.
+    /// A snapshot that resets the log, invalidating the entries after its index. Its data is already durable.
     pub restored: Option<SnapshotMetadata>,
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
@@ -28,16 +27,16 @@ pub struct Write {
 #[derive(Clone, Debug)]
 pub struct Durability {
     bugs: SeededBugs,
-    /// The log is durable up to here.
+    /// The index of the last durable log entry.
     durable: u64,
-    /// The log was written up to here; at least `durable`.
+    /// The index of the last entry submitted to the WAL. At least `durable_index`.
     written: u64,
     ballot_durable: Ballot,
     ballot_written: Ballot,
     commit_written: u64,
-    /// The snapshot that has replaced the log and is not part of a write yet.
+    /// A snapshot that has replaced the in-memory log but is not submitted to the WAL yet.
     restored: Option<SnapshotMetadata>,
-    /// The commit index needs a write of its own.
+    /// The commit index must be persisted even if there is nothing else to write.
     owes_commit: bool,
     in_flight: Option<InFlight>,
     writes: u64,
@@ -47,13 +46,13 @@ pub struct Durability {
 #[derive(Clone, Debug)]
 struct InFlight {
     since: Moment,
-    /// The last of its entries that was not replaced since.
+    /// The index of the write's last entry that has not been truncated since.
     upto: u64,
     ballot: Ballot,
 }
 
 impl Durability {
-    /// A term that only the log proves is not durable.
+    /// The state after WAL recovery. `ballot` is the stored hard state's: a term seen only in entries is not durable.
     pub fn recovered(bugs: SeededBugs, last_index: u64, ballot: Ballot, commit: u64) -> Durability {
         Durability {
             bugs,
@@ -74,16 +73,16 @@ impl Durability {
         self.durable
     }
 
-    /// The end of the entries in finished writes and in the one under way.
+    /// The index of the last entry submitted to the WAL, including the write in flight.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// The log was cut back to `last_kept`.
+    /// Records that the log was truncated after `last_kept`.
     pub fn truncated(&mut self, last_kept: u64) {
         self.durable = self.durable.min(last_kept);
         self.written = self.written.min(last_kept);
-        // A write that ends after its entries were replaced must not count for their replacements.
+        // A write that completes after its entries were overwritten must not mark their replacements durable.
         if let Some(write) = &mut self.in_flight
             && !self.bugs.has(SeededBug::AsyncAppendAba)
         {
@@ -91,15 +90,15 @@ impl Durability {
         }
     }
 
-    /// The log begins anew behind this snapshot. Entries up to `kept` were committed and are as before; those behind
-    /// may differ, and a write of them under way counts for nothing.
+    /// Records that `snapshot` has reset the log. Entries up to `last_kept` were committed and are unchanged. Later
+    /// entries may differ, so a write in flight does not make them durable.
     pub fn restored(&mut self, kept: u64, snapshot: SnapshotMetadata) {
         self.truncated(kept);
         self.written = snapshot.index;
         self.restored = Some(snapshot);
     }
 
-    /// The snapshot that the next write begins the log with. Nothing else goes into that write.
+    /// The index of the snapshot with which the next WAL write resets the log. That write carries no entries.
     pub fn restoring(&self) -> Option<u64> {
         self.restored.as_ref().map(|snapshot| snapshot.index)
     }
@@ -108,7 +107,7 @@ impl Durability {
         self.ballot_durable == ballot || self.bugs.has(SeededBug::VoteNoSync)
     }
 
-    /// Keeps a message until term and vote are durable.
+    /// Holds back a message until the term and vote are durable.
     pub fn hold(&mut self, message: Box<Message>) {
         self.held.push_back(message);
     }
@@ -121,18 +120,19 @@ impl Durability {
         core::mem::take(&mut self.held)
     }
 
-    /// The membership has changed. A member that forgot that this is committed would campaign with removed voters:
-    /// with two voters of which one was removed, for ever.
+    /// Forces a write of the commit index after a membership change. A member that forgot the commit in a restart would
+    /// ask removed voters for votes, and could never win if one of two voters was removed.
     pub fn owe_commit(&mut self) {
         self.owes_commit = true;
     }
 
-    /// When the write under way began.
+    /// When the WAL write in flight started.
     pub fn writing_since(&self) -> Option<Moment> {
         self.in_flight.as_ref().map(|write| write.since)
     }
 
-    /// `tells_commit`: a commit index that is not on the disk is reason enough for a write.
+    /// Builds the next WAL write, unless one is in flight. With `flush_commit`, a new commit index alone triggers a
+    /// write.
     pub fn take_write(
         &mut self,
         now: Moment,
@@ -146,7 +146,7 @@ impl Durability {
         }
         let ballot_news = ballot != self.ballot_written && !self.bugs.has(SeededBug::VoteNoSync);
         let restoring = self.restoring();
-        // Entries beside the snapshot would follow a gap if a torn write lost the hard state.
+        // Never write entries with a snapshot: if a torn write lost the hard state, they would follow a gap.
         let upto = restoring.unwrap_or(log.last_index());
         let entries = log.slice(self.written + 1, upto, u64::MAX);
         let commit_news = commit != self.commit_written;

@@ -1,25 +1,25 @@
-//! Following: `handle_append` takes entries and moves the commit index, and `settle_follower` acknowledges no more
-//! than the disk holds. Raft 5.3.
+//! The follower role: `handle_append` accepts entries and advances the commit index, and `flush_follower` acknowledges
+//! only durable entries. Raft paper §5.3.
 use super::{Ballot, Raft, Role, message, trace::Point};
 use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 
-/// Payloads of this many bytes do not keep the message that brought them in memory. Below the size of the smallest
-/// value that the keyspace shares with the log.
+/// Entry payloads of at least this size are copied, so that they do not pin their message's buffer. Lower than the size
+/// of the smallest value that the keyspace shares with the log.
 const OWN_BYTES_MIN: usize = 1024;
 
 /// A follower's state in one term.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
-    /// The log equals the leader's up to here; 0 until the leader was heard.
+    /// The last index known to match the leader's log. 0 until the leader is first heard from.
     matched: u64,
-    /// An acknowledgement up to here is not needed unless the leader waits for it.
+    /// Entries up to this index need no further ack, unless `pending_ack` requires it.
     acked: u64,
-    /// The leader waits for the acknowledgement of this index.
+    /// The index for which the leader awaits an ack.
     owed: Option<u64>,
-    /// Proposals on their way to the leader.
+    /// Proposals queued for forwarding to the leader.
     pub forward: Vec<Entry>,
 }
 
@@ -37,20 +37,20 @@ impl Raft {
         self.trace(|| Point::BecameFollower);
     }
 
-    /// When the leader has been silent for an election timeout, if no election timer notices that.
+    /// When a member without an election timer, such as a learner, should consider its silent leader lost.
     pub fn leader_doubt_due(&self) -> Option<Moment> {
         let is_untimed = self.leader.is_some() && !self.is_leader() && !self.may_campaign();
         is_untimed.then(|| self.heard + self.settings.election_timeout)
     }
 
-    /// Forgets the leader until it is heard again, if no election timer would do so.
+    /// On a member without an election timer, such as a learner, forgets the leader until its next message.
     pub fn doubt_leader(&mut self) {
         if !self.is_leader() && !self.may_campaign() {
             self.set_leader(None);
         }
     }
 
-    /// Recognizes `leader` as the leader of this term; false if this member leads it itself.
+    /// Accepts `leader` as the leader of the current term. Returns false if this member is itself the leader.
     pub(super) fn follows(&mut self, now: Moment, leader: MemberId) -> bool {
         match &self.role {
             Role::Leader(_) => return false,
@@ -75,14 +75,14 @@ impl Raft {
             return self.refuse(from, "its entries are not consecutive");
         }
         if index < self.commit {
-            // A late message: committed entries equal the leader's.
+            // A stale append. Committed entries always match the leader's, so ack the commit index.
             return self.match_up_to(self.commit, self.commit);
         }
         let matches = self.log.term(index) == Some(log_term)
             || (self.bugs.has(SeededBug::CompactedTermZero) && log_term == 0);
         if !matches {
             let (hint, hint_term) = self.log.last_possible_match(index, log_term);
-            // Up to the commit index the logs agree, whatever the terms say.
+            // The logs always match up to the commit index, so never hint below it.
             let (reject_hint, log_term) = if hint < self.commit {
                 (self.commit, self.log.term(self.commit).unwrap_or(0))
             } else {
@@ -103,15 +103,15 @@ impl Raft {
         self.store(entries);
         self.commit_to(commit.min(last_new).min(self.log.last_index()));
         self.match_up_to(last_new, last_new);
-        // The acknowledgement of `last_new` covers what goes before: do not acknowledge that on its own.
+        // Acks are cumulative: the ack of `last_new` makes a separate ack of earlier entries unnecessary.
         let known = index.min(self.durability.durable());
         if let Role::Follower(follower) = &mut self.role {
             follower.acked = follower.acked.max(known);
         }
     }
 
-    /// Appends what is new, and cuts the log back only where an entry conflicts. Raft 5.3: a late or repeated message
-    /// must not cut anything.
+    /// Appends new entries, truncating the log only at a conflicting entry. A delayed or duplicate message must not
+    /// truncate anything (Raft paper §5.3).
     fn store(&mut self, entries: Vec<Entry>) {
         let is_one_of_many = entries.len() > 1;
         let kept = |entry| if is_one_of_many { with_own_data(entry) } else { entry };
@@ -134,7 +134,7 @@ impl Raft {
         self.durability.truncated(last_kept);
     }
 
-    /// The log equals the leader's up to `matched`, and the leader waits for the acknowledgement of `owed`.
+    /// Records that the log matches the leader's up to `matched`, and that the leader awaits an ack of `pending_ack`.
     pub(super) fn match_up_to(&mut self, matched: u64, owed: u64) {
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.max(matched);
@@ -147,7 +147,7 @@ impl Raft {
     }
 
     pub(super) fn handle_heartbeat(&mut self, from: MemberId, m: Box<Message>) {
-        // The leader limits it to what this member has acknowledged in this term, so it matches.
+        // The leader caps `m.commit` at what this member has acked in this term, so the logs match up to there.
         if m.commit <= self.log.last_index() {
             self.commit_to(m.commit);
         } else {
@@ -208,7 +208,7 @@ impl Raft {
     }
 }
 
-/// Copies a large payload out of its message: the keyspace may keep it much longer than the others there.
+/// Copies a large payload out of its message, so that a long-lived value does not pin the whole message buffer.
 fn with_own_data(entry: Entry) -> Entry {
     let is_large = |data: &Bytes| data.len() >= OWN_BYTES_MIN;
     match &entry.data {
@@ -217,7 +217,7 @@ fn with_own_data(entry: Entry) -> Entry {
     }
 }
 
-/// Whether entries follow (`index`, `log_term`) without a gap, in terms that never fall and are not after `term`.
+/// Whether `entries` follow (`index`, `log_term`) without a gap, with non-decreasing terms no higher than `term`.
 fn are_consecutive(entries: &[Entry], index: u64, log_term: u64, term: u64) -> bool {
     let mut before = (index, log_term);
     for entry in entries {

@@ -1,5 +1,5 @@
-//! Leading: appending proposals, replicating them, and [`Raft::advance_commit`], where a leader's commit index moves.
-//! Raft 5.3 and 5.4.2; the quorum check (etcd's CheckQuorum): Ongaro's thesis 6.2.
+//! The leader role: appending proposals, replicating them, and advancing the commit index ([`Raft::advance_commit`]).
+//! Raft paper §5.3 and §5.4.2; CheckQuorum: Ongaro's thesis §6.2.
 use super::{
     Peers, Progress, Raft, Role, message, read_index::ReadRounds, snapshot, trace::Point, transfer::Transfer,
 };
@@ -14,7 +14,7 @@ pub struct Leader {
     pub progress: Peers,
     /// The first entry of this term. Once it is committed, so is everything before it.
     pub first_index: u64,
-    /// No membership change may be proposed before this is applied.
+    /// No membership change may be proposed until this index is applied.
     pub pending_conf_index: u64,
     heartbeat_due: Moment,
     quorum_check_due: Moment,
@@ -40,7 +40,7 @@ impl Leader {
 impl Raft {
     pub(super) fn become_leader(&mut self, now: Moment) {
         assert!(matches!(self.role, Role::Candidate(_)), "only a candidate is elected");
-        // After a crash it must not win the same term again, with another log.
+        // Otherwise this member could crash and win the same term again with a different log.
         assert!(self.durability.ballot_is_durable(self.ballot), "only a durable ballot makes a leader");
         let last = self.log.last_index();
         let others = self.membership.all().into_iter().filter(|member| *member != self.id);
@@ -48,8 +48,8 @@ impl Raft {
         self.role = Role::Leader(Box::new(Leader {
             progress: others.map(|member| (member, Progress::new(last, false))).collect(),
             first_index,
-            // Not before an entry of this term is committed: two leaders in turn could otherwise each change one
-            // member and end with quorums that do not meet.
+            // Allow no membership change until an entry of this term is committed. Otherwise two successive leaders
+            // could each change one member and end up with disjoint quorums.
             pending_conf_index: if self.bugs.has(SeededBug::ConfchangeBeforeNoop) { 0 } else { first_index },
             heartbeat_due: now + self.settings.heartbeat_interval,
             quorum_check_due: now + self.settings.election_timeout,
@@ -101,7 +101,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.heartbeat_due <= now {
             leader.heartbeat_due = now + self.settings.heartbeat_interval;
-            // Repeated in case the first heartbeat of the round was lost.
+            // Resend the pending ReadIndex context, in case the round's first heartbeat was lost.
             let context =
                 leader.read_rounds.open_round().map(|round| message::round_context(self.ballot.term, round));
             let members: Vec<MemberId> = leader.progress.iter().map(|(member, _)| member).collect();
@@ -109,8 +109,8 @@ impl Raft {
         }
     }
 
-    /// Once per election timeout: a leader steps down if it has not heard a quorum, if its disk is stuck, or if it is no
-    /// longer a voter and the others know that by now.
+    /// Runs once per election timeout. The leader steps down if it has not heard from a quorum, if its disk has
+    /// stalled, or if it is no longer a voter, which its peers have learned by then.
     fn check_quorum(&mut self, now: Moment) {
         let Role::Leader(leader) = &mut self.role else { return };
         if now < leader.quorum_check_due {
@@ -128,7 +128,7 @@ impl Raft {
         let disk_timeout = self.settings.election_timeout.times(2);
         let is_disk_stuck = self.durability.writing_since().is_some_and(|since| now - since >= disk_timeout);
         if is_disk_stuck && others_suffice {
-            // Its heartbeats would keep the others from electing a leader whose disk works.
+            // This leader's heartbeats would keep its peers from electing a leader with a working disk.
             self.notes.push(Note::DiskStuck { term: self.ballot.term });
             return self.step_down_for_successor(now);
         }
@@ -140,7 +140,7 @@ impl Raft {
         }
     }
 
-    /// Steps down and asks the best suited voter to campaign at once.
+    /// Steps down and tells the best transfer target to campaign immediately.
     fn step_down_for_successor(&mut self, now: Moment) {
         if let Some(target) = self.transfer_target(|_| true) {
             self.send(message::to(MessageType::MsgTimeoutNow, target));
@@ -152,7 +152,7 @@ impl Raft {
         for member in to {
             let Role::Leader(leader) = &self.role else { return };
             let Some(progress) = leader.progress.get(*member) else { continue };
-            // Beyond what the member has acknowledged, its log may differ from this one.
+            // Cap the commit index: beyond its acked index, the peer's log may differ from the leader's.
             let matching = if self.bugs.has(SeededBug::CommitNotClamped) { u64::MAX } else { progress.acked };
             let commit = self.commit.min(matching);
             let context = context.clone();
@@ -166,7 +166,7 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(from) else { return };
         progress.active = true;
         if m.reject && !self.bugs.has(SeededBug::NackAsAck) {
-            // A hint without a term lies below that member's base.
+            // A rejection hint has no term if the follower has already compacted that index.
             let try_at = if self.bugs.has(SeededBug::BacksOffOneEntry) {
                 m.index
             } else if m.log_term > 0 {
@@ -203,8 +203,8 @@ impl Raft {
         self.replicate();
     }
 
-    /// Commits what a quorum holds durable, this member's disk counted like any other. Only an entry of this term is
-    /// committed by counting copies; it commits all before it. Raft 5.4.2.
+    /// Commits the entries that are durable on a quorum, counting the leader's disk like any other. Only an entry of
+    /// the current term is committed by counting replicas; earlier entries commit with it (Raft paper §5.4.2).
     fn advance_commit(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if self.commit == self.log.last_index() {
@@ -225,22 +225,22 @@ impl Raft {
         }
     }
 
-    /// The index up to which this member's own log counts in a quorum, and may be applied: as far as it is durable.
+    /// The last locally durable index. Only entries up to it count towards a quorum or may be applied.
     pub(super) fn own_durable(&self) -> u64 {
         let skips_disk = self.bugs.has(SeededBug::LeaderAckBeforeSync)
             || (self.bugs.has(SeededBug::SingleVoterReplyFirst) && self.membership.is_sole_voter(self.id));
         if skips_disk && self.is_leader() { self.log.last_index() } else { self.durability.durable() }
     }
 
-    /// Sends each member the entries it lacks, or a snapshot if the log no longer has them: one message for everything
-    /// that came in since the last turn, more only if the size limit splits it.
+    /// Sends each peer its missing entries, or a snapshot if they were compacted. All entries since the last turn are
+    /// batched into one message, unless the size limit splits it.
     fn replicate(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, from, before) = (self.ballot.term, self.id.0, self.outbox.len());
         for (member, progress) in leader.progress.iter_mut() {
             let next = loop {
                 match progress.next_append(member, &self.log, self.commit, self.settings.limits) {
-                    // A leader's ballot is durable, so none of its messages has to wait.
+                    // A leader's term and vote are durable, so its messages are never held back.
                     Ok(Some(m)) => self.outbox.push_back(Box::new(Message { from, term, ..m })),
                     Ok(None) => break None,
                     Err(next) => break Some(next),
@@ -249,7 +249,7 @@ impl Raft {
             let Some(next) = next else { continue };
             let newest = self.newest_snapshot.as_ref();
             match newest.filter(|newest| snapshot::serves(newest, member, self.log.base_index())) {
-                // A silent member would not receive it.
+                // Send snapshots only to recently active peers: an unreachable peer would not receive it.
                 Some(newest) if progress.is_heard() => {
                     progress.snapshot_begun(newest.index);
                     self.notes.push(Note::SnapshotSending { peer: member, next, index: newest.index });

@@ -1,30 +1,30 @@
-//! The log in memory: all entries after a base, without gaps.
+//! The in-memory Raft log: contiguous entries after a base, which is the last compacted entry.
 use alloc::{collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, EntryType};
 
-/// Size of an entry in a message beyond its payload, in bytes; an upper bound of its encoding.
+/// An upper bound on an entry's encoding overhead in a message, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
-/// Room for this many entries is not worth giving back.
+/// Capacity for this number of entries is normal and not worth shrinking.
 const USUAL_ENTRIES: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub struct Log {
     base_index: u64,
     base_term: u64,
-    /// The cost of all entries up to the base that ever were in this log.
+    /// The cumulative size in bytes of all entries evicted from this log.
     base_cost: u64,
     slots: VecDeque<Slot>,
     /// The indexes of the entries that change the membership, ascending.
     conf_changes: VecDeque<u64>,
-    /// The first entry that may have changed since `take_unchanged`.
+    /// The first index that may have changed since the last `take_stable_prefix`.
     changed_from: u64,
 }
 
 #[derive(Clone, Debug)]
 struct Slot {
     entry: Entry,
-    /// The cost of this entry and of all before it that ever were in this log. A difference of two is the cost of a
-    /// range, so no counter has to be kept in step.
+    /// The cumulative size in bytes of this entry and all earlier entries, evicted or not. The size of a range is the
+    /// difference of two such totals, so no separate counter needs maintaining.
     cost_upto: u64,
 }
 
@@ -65,12 +65,12 @@ impl Log {
         self.slots.iter_mut().map(|slot| &mut slot.entry)
     }
 
-    /// The entries from `index` on count as changed.
+    /// Marks the entries from `index` on as changed, for tracing.
     pub fn changed_from(&mut self, index: u64) {
         self.changed_from = self.changed_from.min(index);
     }
 
-    /// The log is as it was at the last call up to the returned index.
+    /// Returns the index up to which the log is unchanged since the previous call.
     pub fn take_unchanged(&mut self) -> u64 {
         let last = self.last_index();
         core::mem::replace(&mut self.changed_from, last + 1).min(last + 1).max(self.base_index + 1) - 1
@@ -84,7 +84,7 @@ impl Log {
         self.slots.back().map_or(self.base_term, |slot| slot.entry.term)
     }
 
-    /// `None` below the base and beyond the end.
+    /// The term of the entry at `index`, or `None` if `index` is below the base or past the last entry.
     pub fn term(&self, index: u64) -> Option<u64> {
         if index == self.base_index {
             return Some(self.base_term);
@@ -97,7 +97,7 @@ impl Log {
         self.slots.get(usize::try_from(offset).ok()?)
     }
 
-    /// Whether a log that ends with (`index`, `term`) is at least as up to date as this one. Raft 5.4.1.
+    /// Whether a log that ends with (`index`, `term`) is at least as up to date as this log. Raft paper §5.4.1.
     pub fn is_behind_or_equal(&self, index: u64, term: u64) -> bool {
         (term, index) >= (self.last_term(), self.last_index())
     }
@@ -113,7 +113,7 @@ impl Log {
         self.slots.push_back(Slot { entry, cost_upto });
     }
 
-    /// The last entry behind which the others cost at least `bytes`; the base if there is none.
+    /// The highest index that can be evicted while keeping at least `bytes` of entries, or the base index if none can.
     pub fn last_surplus(&self, bytes: u64) -> u64 {
         let whole = self.cost_upto(self.last_index());
         let surplus = whole.saturating_sub(bytes);
@@ -134,7 +134,7 @@ impl Log {
         }
     }
 
-    /// Drops the entries up to `upto`, which becomes the base unless it lies below the base.
+    /// Evicts the entries up to `upto` and makes it the new base. Does nothing if they are already evicted.
     pub fn forget_upto(&mut self, upto: u64) {
         let Some(slot) = self.slot(upto) else {
             assert!(upto <= self.base_index, "only what is there can be forgotten");
@@ -142,7 +142,7 @@ impl Log {
         };
         let (term, cost) = (slot.entry.term, slot.cost_upto);
         self.slots.drain(..(upto - self.base_index) as usize);
-        // A start, or a member that was down, leaves room for many more entries than are usual.
+        // Release the excess capacity left over from startup or from retaining entries for a peer that was down.
         if self.slots.capacity() > 4 * self.slots.len().max(USUAL_ENTRIES) {
             self.slots.shrink_to(2 * self.slots.len());
         }
@@ -152,16 +152,16 @@ impl Log {
         }
     }
 
-    /// Where a log whose term at `index` is `term` and this one may first agree: the last index not after `index`
-    /// whose term here is not after `term`, and that term (0 if it lies below the base). Leader and follower both use
-    /// it for a rejection, so that one exchange skips a whole term, as in etcd.
+    /// Finds the last index at or before `index` whose term is at most `term`. Returns that index and its term (0 if
+    /// compacted). Leader and follower both use this for rejection hints, so that one round trip skips a whole term, as
+    /// in etcd.
     pub fn last_possible_match(&self, index: u64, term: u64) -> (u64, u64) {
         let index = index.min(self.last_index());
         if index < self.base_index {
             return (index, 0);
         }
         let held = (index - self.base_index) as usize;
-        // Terms never fall along a log, so binary search finds the first above `term`.
+        // Terms never decrease along a log, so binary search finds the first entry above `term`.
         let fitting = partition_point(held, |offset| self.slots[offset].entry.term <= term);
         if fitting == 0 && self.base_term > term {
             return (self.base_index.saturating_sub(1), 0);
@@ -170,12 +170,12 @@ impl Log {
         (found, self.term(found).unwrap_or(0))
     }
 
-    /// Entries `from..=upto` that cost at most `max_bytes` together, but at least one if there is any. Payloads are
+    /// Returns entries `from..=upto`, limited to `max_bytes` but at least one if the range is not empty. Payloads are
     /// shared, not copied.
     #[inline]
     pub fn slice(&self, from: u64, upto: u64, max_bytes: u64) -> Vec<Entry> {
         let upto = upto.min(self.last_index());
-        // Most callers ask for new entries, and there are none.
+        // Fast path: most calls poll for new entries and find none.
         if from > upto || from <= self.base_index {
             return Vec::new();
         }
@@ -191,7 +191,7 @@ impl Log {
         self.slots.range(start..start + fitting.max(1)).map(|slot| slot.entry.clone()).collect()
     }
 
-    /// The cost of entries `after+1..=upto`, in bytes.
+    /// The size of entries `after+1..=upto` in bytes, including per-entry overhead.
     pub fn cost_between(&self, after: u64, upto: u64) -> u64 {
         self.cost_upto(upto).saturating_sub(self.cost_upto(after))
     }
@@ -209,8 +209,8 @@ impl Log {
         self.conf_changes.get(at).copied()
     }
 
-    /// The last membership change that a later one proves to be committed: no leader proposes one before it has
-    /// applied the one before.
+    /// The index of the second-to-last membership change, or 0. It must be committed, because a leader proposes a
+    /// change only after applying the previous change.
     pub fn proven_commit(&self) -> u64 {
         self.conf_changes.iter().rev().nth(1).copied().unwrap_or(0)
     }
@@ -220,7 +220,7 @@ fn cost(entry: &Entry) -> u64 {
     entry.data.as_ref().map_or(0, |data| data.len() as u64) + ENTRY_OVERHEAD_BYTES
 }
 
-/// How many of `0..len` satisfy `holds`, which must hold for a prefix.
+/// Binary search for the length of the prefix of `0..len` that satisfies `predicate`.
 fn partition_point(len: usize, holds: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, len);
     while low < high {

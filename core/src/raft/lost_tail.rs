@@ -1,12 +1,12 @@
-//! A member whose disk has lost synced entries, which the protocol rules out.
+//! Handles a member whose disk has lost fsynced entries, which Raft assumes never happens.
 //!
-//! It may have acknowledged them. With its vote a majority could elect a leader that lacks committed entries, so it does
-//! not vote until a leader has sent it as many again.
+//! The member may have acked the lost entries, so its vote could elect a leader that lacks committed entries. It
+//! therefore does not vote until a leader has refilled its log to the previous length.
 use super::Raft;
 use crate::{Note, SeededBug};
 
 impl Raft {
-    /// Notices that the log ends before `commit`, which this member knew to be committed or has acknowledged.
+    /// Suspends voting if the log ends before `commit`, an index that this member had acked or knew to be committed.
     pub(super) fn miss_tail(&mut self, commit: u64) {
         let last_index = self.log.last_index();
         if commit <= last_index || commit <= self.lost_commit {
@@ -20,8 +20,8 @@ impl Raft {
         }
     }
 
-    /// Notices that the disk has lost entries up to `upto`, which this member may have acknowledged. A log that
-    /// reaches as far again came from leaders that had every committed entry.
+    /// Suspends voting because the disk lost entries up to `upto`, which this member may have acked. Voting is safe
+    /// once the log is that long again, since the new entries come from leaders that had every committed entry.
     pub fn forgot(&mut self, upto: u64) {
         if upto > self.log.last_index().max(self.lost) {
             self.notes.push(Note::LogTailLost { commit: upto, last_index: self.log.last_index() });
@@ -29,12 +29,12 @@ impl Raft {
         }
     }
 
-    /// The log is not whole again yet; until then the old log on the disk must stay.
+    /// Whether entries lost from disk are still missing. The old WAL files must be kept while they are.
     pub fn lacks_tail(&self) -> bool {
         self.lost > 0
     }
 
-    /// The leader has sent the lost entries again: this member votes again.
+    /// Resumes voting once the entries lost from disk are committed and durable again.
     pub(super) fn regain_tail(&mut self) {
         if self.lost > 0 && self.lost <= self.commit.min(self.durability.durable()) {
             self.notes.push(Note::LogTailFound { commit: self.lost });

@@ -1,22 +1,22 @@
-//! The configuration: voters and learners, and [`Membership::changed`], which computes the next one. One voter
-//! changes at a time, or any number by way of a joint configuration.
+//! The configuration of voters and learners; [`Membership::with_change`] computes its successor. One voter changes at a
+//! time, or any number through joint consensus.
 //!
-//! Raft 6, Ongaro's thesis 4, and etcd's rules for learners: a learner receives the log and counts in no quorum; a
-//! voter that becomes a learner stays a voter of the outgoing half until the joint configuration is left.
+//! Follows Raft paper §6, Ongaro's thesis §4, and etcd's rules for learners: a learner receives the log but counts in
+//! no quorum, and a demoted voter stays an outgoing voter until the joint configuration is left.
 use crate::MemberId;
 use alloc::vec::Vec;
 use detcd_proto::raftpb::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
 };
 
-/// All lists ascending.
+/// A Raft configuration. Every list is sorted by member ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub voters: Vec<MemberId>,
-    /// The voters of the old half; empty unless the configuration is joint.
+    /// The voters of the outgoing configuration. Empty unless the configuration is joint.
     pub voters_outgoing: Vec<MemberId>,
     pub learners: Vec<MemberId>,
-    /// Voters of the old half that become learners when the joint configuration is left.
+    /// Outgoing voters that become learners when the joint configuration is left.
     pub learners_next: Vec<MemberId>,
     /// The leader leaves the joint configuration automatically, as soon as it is applied.
     pub auto_leave: bool,
@@ -66,7 +66,7 @@ impl Membership {
         !self.is_joint() && self.voters == [member]
     }
 
-    /// Voters of both halves, ascending, each once.
+    /// The incoming and outgoing voters, sorted and deduplicated.
     pub fn all_voters(&self) -> Vec<MemberId> {
         let mut all = self.voters.clone();
         all.extend_from_slice(&self.voters_outgoing);
@@ -75,7 +75,7 @@ impl Membership {
         all
     }
 
-    /// Voters and learners, ascending, each once.
+    /// All voters and learners, sorted and deduplicated.
     pub fn all(&self) -> Vec<MemberId> {
         let mut all = self.all_voters();
         all.extend_from_slice(&self.learners);
@@ -84,8 +84,8 @@ impl Membership {
         all
     }
 
-    /// The configuration after a change. An error leaves it as it is, on every member alike. Changes that name member
-    /// 0 are skipped: etcd marks so a change that it refused when it applied it.
+    /// Returns the configuration after `change`. Errors are deterministic, so every member keeps the old configuration.
+    /// Changes for member ID 0 are skipped: that is how etcd marks a change that it rejected at apply time.
     pub fn changed(&self, change: &ConfChangeV2) -> Result<Membership, &'static str> {
         if leaves_joint(change) {
             return self.left_joint();
@@ -156,12 +156,12 @@ impl Membership {
     }
 }
 
-/// An empty change leaves the joint configuration.
+/// Whether `change` is the empty change, which requests leaving the joint configuration.
 pub fn leaves_joint(change: &ConfChangeV2) -> bool {
     change.changes.is_empty() && change.transition == ConfChangeTransition::Auto as i32
 }
 
-/// The older form of a change, of one member, as the newer one.
+/// Converts a legacy single-member `ConfChange` to a `ConfChangeV2`.
 pub fn widened(change: &ConfChange) -> ConfChangeV2 {
     ConfChangeV2 {
         transition: ConfChangeTransition::Auto as i32,

@@ -1,9 +1,8 @@
-//! Raft as a pure state machine: messages and time go in, messages and writes come out.
+//! Raft as a pure state machine: messages and time go in, messages and WAL writes come out.
 //!
-//! The protocol is that of the Raft paper and Ongaro's thesis with etcd's refinements: PreVote, CheckQuorum,
-//! term-aware rejection hints, learners, joint configurations. The messages are etcd's, so a member of etcd can be
-//! among the peers. There are no ticks: every timer is a [`Moment`]. Raft never looks inside an entry, except for
-//! membership changes.
+//! The protocol is that of the Raft paper and Ongaro's thesis with etcd's refinements: PreVote, CheckQuorum, term-aware
+//! rejection hints, learners, joint configurations. The messages are etcd's, so peers can run etcd. There are no ticks:
+//! every timer is a [`Moment`]. Entries are opaque, except for membership changes.
 //!
 //! | to find | look at |
 //! |---|---|
@@ -11,19 +10,19 @@
 //! | campaigns, counting votes | `candidate` |
 //! | advancing a leader's commit index | `leader`: `advance_commit` |
 //! | appending and replicating as leader | `leader`, `peers`, `progress` |
-//! | taking entries as follower, and acknowledging them | `follower`: `handle_append`, `settle_follower` |
+//! | accepting and acking entries as follower | `follower`: `handle_append`, `flush_follower` |
 //! | proposing and applying a membership change | `conf_change`: `apply_conf_change`; `membership` |
 //! | linearizable reads | `read_index` |
 //! | leadership transfer | `transfer` |
-//! | snapshots for members that lag | `snapshot` |
-//! | dropping entries from memory | `forget` |
-//! | messages that wait for the disk | `durability` |
-//! | a disk that lost synced entries | `lost_tail` |
-//! | the steps for a checker | `trace` |
+//! | snapshots for lagging members | `snapshot` |
+//! | evicting entries from memory | `forget` |
+//! | messages that wait for an fsync | `durability` |
+//! | a disk that lost fsynced entries | `lost_tail` |
+//! | tracing for the specification checker | `trace` |
 //!
-//! One turn: [`Raft::step`] every message, [`Raft::persisted`], [`Raft::propose`] and the rest; [`Raft::tick`];
-//! [`Raft::settle`] once, which batches what came in; then the `take_*`. The messages that `take_messages` returns
-//! may leave at once.
+//! In each turn, the caller delivers inputs ([`Raft::step`], [`Raft::on_persisted`], [`Raft::propose`] and so on),
+//! calls [`Raft::tick`], calls [`Raft::flush`] once to batch the resulting work, and drains the `take_*` methods.
+//! Messages from `take_messages` may be sent immediately.
 mod candidate;
 mod conf_change;
 mod durability;
@@ -66,32 +65,33 @@ use peers::Peers;
 use progress::Progress;
 use trace::Point;
 
-/// The reason for refusing an acknowledgement that proves a second history: a leader has every committed entry.
+/// The reason for rejecting an ack beyond the leader's log. A leader has every committed entry, so such an ack proves
+/// that the histories have diverged.
 pub const UNSENT_ACKNOWLEDGED: &str = "it acknowledges what this leader never sent";
 
-/// The durable past of a member, and its settings.
+/// The recovered state and the settings from which Raft starts.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub id: MemberId,
-    /// The membership at `applied`; empty in a new cluster, whose first entries make it.
+    /// The membership at `applied`. Empty in a new cluster, whose first entries add the members.
     pub conf_state: ConfState,
-    /// As recovered; default if there was none.
+    /// The hard state recovered from the WAL, or the default if there was none.
     pub hard_state: raftpb::HardState,
     /// The recovered log, from index `base.0 + 1` on, without gaps.
     pub entries: Vec<Entry>,
-    /// Index and term of the last entry before `entries`; (0, 0) if the log is whole.
+    /// Index and term of the entry preceding `entries`; (0, 0) if the log starts at index 1.
     pub base: (u64, u64),
-    /// The state already contains the entries up to here; they are not handed out again.
+    /// The state machine's applied index. `take_committed` returns only later entries.
     pub applied: u64,
     pub heartbeat_interval: Span,
-    /// At least this long without a leader, and less than twice as long, before a campaign.
+    /// A member campaigns after a random time without a leader, between one and two election timeouts.
     pub election_timeout: Span,
     pub pre_vote: bool,
-    /// The most bytes of entries in one message; a single larger entry is sent alone.
+    /// Byte limit of the entries in one message. A single larger entry is sent alone.
     pub max_message_bytes: usize,
-    /// The most append messages under way to one member.
+    /// The maximum number of append messages in flight to one peer.
     pub max_inflight_messages: usize,
-    /// A leader takes no more proposals while this many bytes of entries wait for a quorum.
+    /// Byte limit of uncommitted entries. Beyond it, the leader drops proposals.
     pub max_uncommitted_bytes: u64,
     pub bugs: SeededBugs,
     pub rng: Rng,
@@ -124,14 +124,15 @@ pub struct Raft {
     log: Log,
     /// The highest index that is known to be committed.
     commit: u64,
-    /// Above 0: the disk has lost synced entries up to here. Until the log reaches as far again, this member must not
-    /// vote: with its vote, a majority could be found that has forgotten what a majority had.
+    /// The last index of fsynced entries that the disk has lost, or 0. This member must not vote until its log is that
+    /// long again, or it could help elect a leader that lacks committed entries.
     lost: u64,
-    /// The part of `lost` that was committed: the disk must go on saying so.
+    /// The highest lost index known to be committed. It stays in the hard state, so that a restart detects the loss
+    /// too.
     lost_commit: u64,
-    /// The last entry handed out to be applied.
+    /// The index of the last entry returned by `take_committed`.
     applying: u64,
-    /// The last entry handed out changes the membership, and `apply_conf_change` was not called for it yet.
+    /// Whether `take_committed` last returned a membership change that still awaits `apply_conf_change`.
     conf_change_open: bool,
     durability: Durability,
     membership: Membership,
@@ -140,13 +141,13 @@ pub struct Raft {
     /// When the election timer was last started.
     heard: Moment,
     election_due: Moment,
-    /// When `settle` was last called.
+    /// When `flush` was last called.
     settled: Moment,
-    /// The next `settle` has work to do, so [`Raft::deadline`] is due at once.
+    /// Whether `flush` has pending work, which makes [`Raft::deadline`] due immediately.
     unsettled: bool,
-    /// The snapshot to send to members that need entries that the log no longer has.
+    /// The snapshot to send to peers that need compacted entries.
     newest_snapshot: Option<SnapshotMetadata>,
-    /// A snapshot that this member was sent and needs.
+    /// A needed snapshot from the leader, until the caller takes it for installation.
     offer: Option<SnapshotMetadata>,
     outbox: VecDeque<Box<Message>>,
     reads: Vec<(u64, u64)>,
@@ -201,8 +202,8 @@ impl Raft {
         raft.miss_tail(hard_state.commit);
         assert!(setup.applied <= raft.log.last_index(), "the state is ahead of the log");
         if raft.log.last_term() > recovered.term {
-            // A torn write kept entries of a new term and lost the term that was written behind them; no promise was
-            // made in it.
+            // A torn write kept entries of a new term but lost the hard state after them. No vote or ack was sent in
+            // that term.
             raft.ballot = Ballot { term: raft.log.last_term(), vote: None };
         }
         raft.commit = raft.commit.max(raft.log.proven_commit());
@@ -210,7 +211,7 @@ impl Raft {
         raft
     }
 
-    /// When the next timer fires, or zero if `settle` has something to do now.
+    /// When the next timer fires, or zero if `flush` has pending work.
     pub fn deadline(&self) -> Moment {
         if self.unsettled {
             return Moment(0);
@@ -271,8 +272,8 @@ impl Raft {
         }
     }
 
-    /// Compares the terms, and adopts a higher one where the message proves it. False: the message is to be ignored.
-    /// Raft 5.1.
+    /// Compares the message's term with the local term, and adopts a higher term where required (Raft paper §5.1).
+    /// Returns false if the message must be ignored.
     fn check_term(&mut self, now: Moment, from: MemberId, m: &Message, kind: MessageType) -> bool {
         use MessageType as T;
         if m.term == self.ballot.term {
@@ -280,10 +281,10 @@ impl Raft {
         }
         if m.term < self.ballot.term {
             match kind {
-                // The sender led an earlier term, or its voters have moved on: tell it the term, so that it steps
-                // down and this member, perhaps stuck with a higher term, is heard again.
+                // Tell the stale leader the current term, so that it steps down. Otherwise this member could stay
+                // excluded by its higher term.
                 T::MsgHeartbeat | T::MsgApp => self.send(message::to(T::MsgAppResp, from)),
-                // A candidate of an earlier term must catch up, or its campaigns stay behind for ever.
+                // Tell a stale candidate the current term, or its campaigns might never catch up.
                 T::MsgVote => self.reject_vote(from, T::MsgVoteResp),
                 T::MsgPreVote if !self.bugs.has(SeededBug::PrevoteLocalTerm) => {
                     self.reject_vote(from, T::MsgPreVoteResp);
@@ -298,7 +299,7 @@ impl Raft {
             {
                 false
             }
-            // A pre-vote asks about a term that does not exist yet: it moves no member there.
+            // A pre-vote is for a future term, so it never changes the receiver's term.
             T::MsgPreVote => true,
             T::MsgPreVoteResp if !m.reject => true,
             T::MsgApp | T::MsgHeartbeat | T::MsgSnap => {
@@ -306,8 +307,8 @@ impl Raft {
                 true
             }
             T::MsgVote if !self.is_leader() => {
-                // Only a granted vote restarts the election timer (Raft 5.2). Otherwise a candidate whose log is
-                // behind, and whose clock runs fast, could keep electable members from ever campaigning.
+                // Only a granted vote restarts the election timer (Raft paper §5.2). Otherwise a candidate with a stale
+                // log and a fast clock could keep electable members from ever campaigning.
                 let (heard, due) = (self.heard, self.election_due);
                 self.become_follower(now, m.term, None);
                 (self.heard, self.election_due) = (heard, due);
@@ -336,7 +337,7 @@ impl Raft {
             T::MsgReadIndexResp => self.handle_read_index_response(&m),
             T::MsgTransferLeader => self.handle_transfer_request(now, from),
             T::MsgTimeoutNow => self.handle_timeout_now(now),
-            // Handled before the terms are compared.
+            // `handle_message` has already dispatched or rejected these message types.
             T::MsgProp
             | T::MsgReadIndex
             | T::MsgHup
@@ -352,10 +353,10 @@ impl Raft {
         }
     }
 
-    /// Appends an entry to the log, here or at the leader. `Ok` promises nothing: the entry may still be lost, and a
-    /// membership change that must not happen now becomes an empty entry, as in etcd.
+    /// Appends an entry to the log, or forwards it to the leader. `Ok` guarantees nothing: the entry may still be lost,
+    /// and a disallowed membership change becomes a no-op entry, as in etcd.
     ///
-    /// Errors: `NoLeader`; `ProposalDropped` during a leadership transfer or when too much waits for a quorum.
+    /// Errors: `NoLeader`; `ProposalDropped` during a leadership transfer or beyond `max_uncommitted_bytes`.
     pub fn propose(&mut self, kind: EntryType, data: Bytes) -> Result<(), ClientError> {
         let data = (!data.is_empty()).then_some(data);
         let entry = Entry { r#type: kind as i32, data, ..Entry::default() };
@@ -370,7 +371,7 @@ impl Raft {
         }
     }
 
-    /// The link to this member broke: messages under way are probably lost.
+    /// Reports that the connection to `peer` broke, so messages in flight are probably lost.
     pub fn unreachable(&mut self, peer: MemberId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(peer)
@@ -379,7 +380,7 @@ impl Raft {
         }
     }
 
-    /// Once per turn, after all inputs: advances the commit index, answers reads, sends entries.
+    /// Advances the commit index, resolves ReadIndex requests and sends entries. Call once per turn, after all inputs.
     pub fn settle(&mut self, now: Moment) {
         self.unsettled = false;
         self.settled = now;
@@ -391,7 +392,7 @@ impl Raft {
         self.invariants();
     }
 
-    /// The messages that may leave now, in order.
+    /// Drains the messages that are safe to send now, in order.
     pub fn take_messages(&mut self) -> impl Iterator<Item = Box<Message>> {
         if !self.outbox.is_empty() {
             self.trace(|| Point::Sent);
@@ -399,19 +400,19 @@ impl Raft {
         core::iter::from_fn(move || self.outbox.pop_front())
     }
 
-    /// The next write, if none is under way and there is something to write.
+    /// The next WAL write, if none is in flight and there is something to persist.
     pub fn take_write(&mut self) -> Option<Write> {
         self.next_write(false)
     }
 
-    /// Like [`Raft::take_write`], but also writes a commit index that is not on the disk yet.
+    /// Like [`Raft::take_write`], but an unpersisted commit index alone also triggers a write.
     pub fn take_write_of_commit(&mut self) -> Option<Write> {
         self.next_write(true)
     }
 
     fn next_write(&mut self, tells_commit: bool) -> Option<Write> {
-        // Never a commit index beyond the log that this write leaves on the disk, unless the log was lost: the next
-        // start must know of that too.
+        // Persist no commit index beyond the last entry on disk, unless the log's tail was lost: then the higher index
+        // lets the next startup detect the loss.
         let last_index = self.durability.restoring().unwrap_or(self.log.last_index());
         let lost_commit = if self.bugs.has(SeededBug::VotePromiseForgotten) { 0 } else { self.lost_commit };
         let commit = self.commit.min(last_index).max(lost_commit);
@@ -420,22 +421,22 @@ impl Raft {
         Some(write)
     }
 
-    /// The size of the entries for the next write.
+    /// The size in bytes of the entries not yet submitted to the WAL.
     pub fn unwritten_bytes(&self) -> u64 {
         self.log.cost_between(self.durability.written(), self.log.last_index())
     }
 
-    /// The first entry that this member can send.
+    /// The first index in the in-memory log. Earlier entries cannot be sent to peers.
     pub fn first_index(&self) -> u64 {
         self.log.base_index() + 1
     }
 
-    /// The membership after the entries handed out so far.
+    /// The membership as of the entries returned by `take_committed` so far.
     pub fn conf_state(&self) -> ConfState {
         self.membership.conf_state()
     }
 
-    /// The write with this number is durable.
+    /// Reports that the WAL write with sequence number `number` is durable.
     pub fn persisted(&mut self, now: Moment, number: u64) {
         self.durability.persisted(number);
         self.trace(|| Point::Persisted);
@@ -446,9 +447,9 @@ impl Raft {
         }
     }
 
-    /// The next committed entries to apply, about `max_bytes` of them but at least one, in order and each once. Only
-    /// durable entries are handed out, so the state is never ahead of this member's own disk. A batch ends behind a
-    /// membership change; call again until it returns nothing.
+    /// Returns the next committed entries to apply, in order and exactly once: about `max_bytes`, but at least one.
+    /// Only locally durable entries are returned, so the state machine is never ahead of the disk. A batch stops after
+    /// a membership change, so call again until the result is empty.
     pub fn take_committed(&mut self, max_bytes: usize) -> Vec<Entry> {
         self.conf_change_open = false;
         let ready = self.commit.min(self.own_durable());
@@ -464,13 +465,13 @@ impl Raft {
         entries
     }
 
-    /// Takes back the entries after `last` from the batch that [`Raft::take_committed`] has just handed out.
+    /// Puts back the entries after `last` from the latest batch, so that [`Raft::take_committed`] returns them again.
     pub fn put_back_after(&mut self, last: u64) {
         assert!(last < self.applying, "only entries that were handed out come back");
         (self.applying, self.conf_change_open) = (last, false);
     }
 
-    /// Answers to `read_index`: the context, and the index to apply before reading.
+    /// Drains the results of `read_index`: each request's context, and the index to apply before reading.
     pub fn take_reads(&mut self) -> Vec<(u64, u64)> {
         core::mem::take(&mut self.reads)
     }
@@ -498,7 +499,7 @@ impl Raft {
         self.log.last_index()
     }
 
-    /// Index and term of the last entry before the log.
+    /// Index and term of the entry preceding the in-memory log.
     pub fn base(&self) -> (u64, u64) {
         let index = self.log.base_index();
         (index, self.log.term(index).expect("the term of the base is known"))
@@ -508,7 +509,7 @@ impl Raft {
         self.log.term(index)
     }
 
-    /// Checked after every turn; cheap enough to stay on.
+    /// Asserts Raft's invariants. Runs after every turn, and is cheap enough for production.
     pub fn invariants(&self) {
         let last = self.log.last_index();
         assert!(self.commit <= last, "committed beyond the log");
@@ -524,15 +525,15 @@ impl Raft {
         }
     }
 
-    /// Fills in the sender and, where etcd has one, the term. Holds the message back while term and vote are not
-    /// durable.
+    /// Queues a message, filling in the sender and, where etcd does, the term. The message is held back until the term
+    /// and vote are durable.
     fn send(&mut self, mut m: Message) {
         m.from = self.id.0;
         let termless = [MessageType::MsgProp as i32, MessageType::MsgReadIndex as i32].contains(&m.r#type);
         if m.term == 0 && !termless {
             m.term = self.ballot.term;
         }
-        // Boxed where it is made: it is large, and moves through several queues.
+        // Box the message early: it is large and moves through several queues.
         let m = Box::new(m);
         self.trace(|| Point::Made(m.clone()));
         if self.durability.ballot_is_durable(self.ballot) {
@@ -560,8 +561,8 @@ impl Raft {
         self.membership.is_voter(self.id) && self.lost == 0
     }
 
-    /// The only voter leads without waiting for the election timer, unless the log holds a committed membership
-    /// change that says otherwise.
+    /// Whether this member is the sole voter and can campaign without waiting for the election timeout. An unapplied
+    /// membership change rules that out, because it may add a voter.
     fn may_lead_alone(&self) -> bool {
         matches!(self.role, Role::Follower(_))
             && self.leader.is_none()

@@ -1,4 +1,4 @@
-//! A leader's view of all other members, learners included.
+//! The leader's replication progress for all peers, including learners.
 use super::Progress;
 use crate::MemberId;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 pub struct Peers(Vec<(MemberId, Progress)>);
 
 impl FromIterator<(MemberId, Progress)> for Peers {
-    /// The members must be ascending.
+    /// `peers` must be sorted by member ID.
     fn from_iter<I: IntoIterator<Item = (MemberId, Progress)>>(peers: I) -> Peers {
         Peers(peers.into_iter().collect())
     }
@@ -35,7 +35,7 @@ impl Peers {
         self.0.iter().map(|(_, progress)| progress)
     }
 
-    /// Drops the members that are not among `members`, which are ascending, and adds those that are new.
+    /// Replaces the peer set with `members`, which must be sorted. Existing peers keep their progress.
     pub fn set_members(&mut self, members: impl Iterator<Item = MemberId>, new: impl Fn() -> Progress) {
         let mut before = core::mem::take(&mut self.0);
         let known_or_new = |member: MemberId| match before.iter().position(|(id, _)| *id == member) {

@@ -1,8 +1,8 @@
-//! A leader's view of one other member, and what it sends next: etcd's `tracker.Progress`.
+//! The leader's replication state for one peer: etcd's `tracker.Progress`.
 //!
-//! The leader probes, one message at a time, until it finds where both logs agree. Then it replicates: it sends ahead
-//! without waiting, up to a window. A member that needs entries that the log no longer has is sent a snapshot, and
-//! probed behind it.
+//! The leader probes, one message at a time, until it finds where the logs match. It then pipelines appends, up to the
+//! in-flight window. A peer that needs compacted entries is sent a snapshot, and is then probed from the snapshot's
+//! index.
 use super::{Log, message};
 use crate::{MemberId, SeededBug, SeededBugs};
 use alloc::collections::VecDeque;
@@ -10,42 +10,43 @@ use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// The member's log is durable up to here and equals the leader's.
+    /// The highest index up to which the peer's log is durable and matches the leader's.
     pub matched: u64,
-    /// The highest index it ever acknowledged; above `matched` only if its disk has lost entries since.
+    /// The highest index that the peer ever acked. Exceeds `matched` only if the peer's disk has since lost entries.
     pub acked: u64,
-    /// The next entry to send.
+    /// The index of the next entry to send to the peer.
     pub next: u64,
     pub mode: Mode,
-    /// Heard since the last quorum check.
+    /// Whether the peer has responded since the last quorum check.
     pub active: bool,
-    /// Heard between the last two quorum checks.
+    /// Whether the peer responded between the last two quorum checks.
     pub was_active: bool,
-    /// The commit index in the messages sent so far.
+    /// The highest commit index sent to the peer in an append.
     told_commit: u64,
-    /// Messages may be lost: send an append even without news, to learn from the response.
+    /// Send an append even if it is empty, so that the response reveals lost messages.
     nudge: bool,
-    /// The latest read round it confirmed.
+    /// The latest ReadIndex round that the peer has acked.
     pub confirmed_round: u64,
-    /// The member needs a snapshot and none could be sent: none fits, or the member was silent.
+    /// The peer needs a snapshot that could not be sent, because none is suitable or the peer is inactive.
     pub needs_snapshot: bool,
-    /// The member rejected an index that it had acknowledged. Until it answers a heartbeat, its acknowledgements do not
-    /// count: they would bring the same rejections again, as fast as the link allows.
+    /// Set when the peer rejects an index that it had acked. Its acks are ignored until its next heartbeat response,
+    /// because stale acks would cause a tight loop of appends and rejections.
     doubted: bool,
-    /// The last index of the probe under way.
+    /// The last entry index of the probe in flight.
     probed: u64,
-    /// The last index of each append under way, in order; only while replicating.
+    /// The last entry index of each append in flight, in order. Used only in `Replicate` mode.
     inflight: VecDeque<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// `waiting`: a probe is under way, or was lost; the next response of any kind resumes.
+    /// Searching for the last matching index. `waiting` is set while a probe is in flight or lost, until the peer
+    /// responds.
     Probe {
         waiting: bool,
     },
     Replicate,
-    /// The snapshot of this index is on its way.
+    /// A snapshot at index `pending` is being sent to the peer.
     Snapshot {
         pending: u64,
     },
@@ -60,7 +61,7 @@ pub struct Limits {
 }
 
 impl Progress {
-    /// Heard since the quorum check before the last.
+    /// Whether the peer has responded in the current or the previous quorum check interval.
     pub fn is_heard(&self) -> bool {
         self.active || self.was_active
     }
@@ -83,13 +84,13 @@ impl Progress {
         }
     }
 
-    /// The member's log is durable up to `index`; the leader's log goes back to `base`.
+    /// Handles the peer's ack of `index`. `base` is the leader's last compacted index.
     pub fn acknowledged(&mut self, index: u64, base: u64, bugs: SeededBugs) {
         if self.doubted {
             return;
         }
-        // A response to an older message does not say where the logs part. Taken for the response to the probe, each
-        // would send the whole window again: with a link that reorders, a storm.
+        // A stale ack does not show where the logs diverge. If mistaken for the probe's response, each would resend the
+        // whole window, causing a message storm on a link that reorders.
         let found = match self.mode {
             Mode::Probe { waiting } => index >= self.next || (waiting && index >= self.probed),
             Mode::Replicate | Mode::Snapshot { .. } => false,
@@ -106,28 +107,29 @@ impl Progress {
             }
             Mode::Probe { .. } if found => self.enter_replicate(),
             Mode::Probe { .. } => {}
-            // Another leader may have brought it up to date: it needs no snapshot.
+            // The peer no longer needs the snapshot: another leader may have caught it up.
             Mode::Snapshot { .. } if self.matched >= base => self.enter_replicate(),
             Mode::Snapshot { .. } => {}
         }
     }
 
-    /// The member rejected an append behind `refused`; `try_at` is the last index that may match.
+    /// Handles the rejection of an append whose previous index was `rejected_index`. `hint_index` is the last index
+    /// that may match.
     pub fn rejected(&mut self, refused: u64, try_at: u64) {
         match self.mode {
-            // Late: that index has been acknowledged since.
+            // A stale rejection: the peer has since acked that index.
             Mode::Replicate if refused <= self.matched => {}
             Mode::Replicate => {
                 self.enter_probe();
                 self.next = try_at.saturating_add(1).min(self.next).max(self.matched + 1);
             }
-            // A repeated response to the append that made the snapshot necessary.
+            // A duplicate rejection of the append that triggered the snapshot.
             Mode::Snapshot { .. } => {}
-            // Late: this does not answer the probe.
+            // A stale rejection: it is not the response to the current probe.
             Mode::Probe { .. } if self.next - 1 != refused => {}
             Mode::Probe { .. } => {
                 if refused == self.matched {
-                    // Its disk has lost acknowledged entries: find out anew what is left.
+                    // The peer's disk has lost acked entries, so probe for its match index from scratch.
                     self.matched = 0;
                     self.doubted = true;
                 }
@@ -143,7 +145,7 @@ impl Progress {
         self.was_active = core::mem::take(&mut self.active);
     }
 
-    /// The member is alive: a lost probe must not keep it waiting for ever.
+    /// Resumes probing on a heartbeat response, so that a lost probe cannot stall replication forever.
     pub fn answered_heartbeat(&mut self, last_index: u64, bugs: SeededBugs) {
         self.doubted = false;
         if let Mode::Probe { waiting } = &mut self.mode
@@ -156,7 +158,7 @@ impl Progress {
         }
     }
 
-    /// Messages under way may be lost: probe again.
+    /// Falls back to probing, because appends in flight may have been lost.
     pub fn lost(&mut self) {
         if self.mode == Mode::Replicate {
             self.enter_probe();
@@ -169,14 +171,14 @@ impl Progress {
         self.inflight.clear();
     }
 
-    /// No snapshot can be sent now; that is tried again when the member is heard. Returns false if it was known already.
+    /// Records that no snapshot can be sent now, and pauses until the peer responds. Returns false if already recorded.
     pub fn snapshot_missing(&mut self) -> bool {
         self.mode = Mode::Probe { waiting: true };
         !core::mem::replace(&mut self.needs_snapshot, true)
     }
 
-    /// The snapshot has arrived (`complete`) or failed. Probing waits until the member is heard: it may not have
-    /// restored the snapshot yet, and a failed one is not to be sent again at once.
+    /// Handles the success (`complete`) or failure of a snapshot transfer. Probing pauses until the peer responds: it
+    /// may still be restoring the snapshot, and a failed transfer should not be retried immediately.
     pub fn snapshot_sent(&mut self, index: u64, complete: bool) {
         if self.mode == (Mode::Snapshot { pending: index }) {
             self.enter_probe();
@@ -206,8 +208,8 @@ impl Progress {
         self.nudge = true;
     }
 
-    /// The next append to this member, if one is due. `Err`: the log no longer has the entries it needs, from that
-    /// index on; the caller decides between `snapshot_begun` and `snapshot_missing`.
+    /// The next append to this peer, if one is due. `Err` holds a needed index that was compacted; the caller must then
+    /// call `on_snapshot_started` or `mark_snapshot_needed`.
     pub fn next_append(
         &mut self,
         to: MemberId,
@@ -229,7 +231,7 @@ impl Progress {
         let is_probe = full || matches!(self.mode, Mode::Probe { .. });
         let log_term = match log.term(index) {
             Some(term) => term,
-            // Only in probes: with entries behind the term, the bug would never end.
+            // The seeded bug is limited to probes: with pipelined entries, this would loop forever.
             None if limits.bugs.has(SeededBug::CompactedTermZero) && is_probe => 0,
             None => return Err(self.next),
         };
@@ -252,7 +254,7 @@ impl Progress {
         Ok(Some(Message { index, log_term, entries, commit, ..message::to(MessageType::MsgApp, to) }))
     }
 
-    /// The index of the snapshot under way.
+    /// The index of the snapshot in flight to the peer.
     pub fn pending(&self) -> Option<u64> {
         match self.mode {
             Mode::Snapshot { pending } => Some(pending),

@@ -1,4 +1,4 @@
-//! Majorities, also of both halves of a joint configuration.
+//! Quorum calculations for simple and joint configurations.
 use super::membership::Membership;
 use crate::MemberId;
 
@@ -29,14 +29,14 @@ impl Membership {
         }
     }
 
-    /// Whether a quorum satisfies `holds`.
+    /// Whether the members that satisfy `predicate` form a quorum.
     pub fn has_quorum(&self, holds: impl Fn(MemberId) -> bool) -> bool {
         self.tally(|member| Some(holds(member))) == VoteResult::Won
     }
 }
 
-/// The largest value that more than half of the voters have reached. Looks at each pair instead of sorting: the sets
-/// are tiny, and nothing is allocated.
+/// The largest value that more than half of the voters have reached. Quadratic instead of sorting, because voter sets
+/// are tiny and this avoids an allocation.
 fn majority_reached(voters: &[MemberId], value: &impl Fn(MemberId) -> u64) -> u64 {
     let mut best = 0;
     for candidate in voters.iter().map(|voter| value(*voter)) {

@@ -1,8 +1,8 @@
-//! ReadIndex: proof that this member still led after a read was asked for. Ongaro's thesis 6.4, with etcd's messages.
+//! ReadIndex: confirms that this member was still the leader after a read arrived. Ongaro's thesis §6.4, with etcd's
+//! messages.
 //!
-//! A round is one heartbeat to every voter with a context that was never used before. A voter's answer to a round proves
-//! that this member led when the round was opened, hence for every earlier read too; it proves nothing for later ones.
-//! All reads of a turn share a round.
+//! A round is one heartbeat to every voter, with a unique context. Responses from a quorum prove leadership at the
+//! start of the round, which covers all earlier reads but no later reads. All reads of a turn share a round.
 use super::{Raft, Role, message};
 use crate::{ClientError, MemberId, SeededBug, SeededBugs};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
@@ -11,17 +11,17 @@ use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Debug, Default)]
 pub struct ReadRounds {
-    /// The reads that are in no round yet.
+    /// The ReadIndex requests that wait for the next heartbeat round.
     waiting: Vec<Asker>,
     rounds: VecDeque<Round>,
-    /// The number of the last round opened in this term.
+    /// The number of the last ReadIndex round started in this term.
     opened: u64,
 }
 
 #[derive(Clone, Debug)]
 struct Round {
     number: u64,
-    /// The commit index when the round was opened: at least that of the moment of each read.
+    /// The commit index when the round started, and so at least the commit index when any of its reads arrived.
     index: u64,
     askers: Vec<Asker>,
 }
@@ -33,7 +33,7 @@ enum Asker {
 }
 
 impl ReadRounds {
-    /// The latest round that still waits for its quorum.
+    /// The latest ReadIndex round that a quorum has not confirmed yet.
     pub fn open_round(&self) -> Option<u64> {
         self.rounds.back().map(|round| round.number)
     }
@@ -61,9 +61,9 @@ impl ReadRounds {
 }
 
 impl Raft {
-    /// Asks for an index such that a member that has applied it sees everything acknowledged before now. The answer comes
-    /// by `take_reads` with the same `ctx`, or never: ask again with another `ctx`, one that this member has not used
-    /// even before a restart, or a late answer to an old request would pass for an answer to the new one.
+    /// Requests a read index: once it is applied, the state includes every write acknowledged before this call. The
+    /// result arrives through `take_read_states` with the same `ctx`, or is lost. Never reuse a `ctx`, even for a retry
+    /// or after a restart: a delayed response would be mistaken for the response to the new request.
     pub fn read_index(&mut self, ctx: u64) -> Result<(), ClientError> {
         match &mut self.role {
             _ if self.bugs.has(SeededBug::ReadWithoutReadIndex) => self.reads.push((ctx, self.commit)),
@@ -81,7 +81,7 @@ impl Raft {
         Ok(())
     }
 
-    /// A member that does not lead sends no answer; the other member asks again.
+    /// Queues a peer's ReadIndex request. A non-leader drops the request, and the peer retries.
     pub(super) fn handle_read_index(&mut self, from: MemberId, m: Box<Message>) {
         let Some(context) = message::read_context(&m) else {
             return self.refuse(from, "it asks for a read index without a context");
@@ -96,8 +96,8 @@ impl Raft {
         }
     }
 
-    /// Opens a round for the reads that wait, and answers those whose round a quorum has confirmed. Before an entry of
-    /// this term is committed the leader does not know the commit index, so they wait.
+    /// Starts a ReadIndex round for queued reads, and responds to the reads that a quorum has confirmed. Reads wait
+    /// until an entry of this term is committed, because the leader's commit index may be stale before that.
     pub(super) fn settle_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if self.commit < leader.first_index && !self.bugs.has(SeededBug::ReadIndexBeforeTermCommit) {

@@ -1,4 +1,5 @@
-//! See [`crate::saved`]. Notes and traced steps are taken after every turn, so none is left to save.
+//! Serializes Raft's state for recordings; see [`crate::saved`]. Notes and traced steps are omitted, because they are
+//! drained after every turn.
 use super::{Raft, Role, Settings};
 use crate::saved::saved;
 

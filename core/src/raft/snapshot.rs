@@ -1,20 +1,21 @@
-//! Snapshots, for members that need entries that the leader's log no longer has. Raft 7.
+//! Snapshots for members that need entries which the leader has compacted. Raft paper §7.
 //!
-//! Raft handles a snapshot's metadata only: index, term and membership. The caller moves the data:
+//! Raft handles only a snapshot's metadata: index, term and membership. The caller transfers the data:
 //!
-//! 1. The leader's message leaves by `take_messages`; the caller reports the result with [`Raft::snapshot_sent`].
-//! 2. The follower steps the message once the data has arrived. If it needs the snapshot, [`Raft::take_offer`]
-//!    returns it: the caller reads the data and makes it durable.
-//! 3. [`Raft::restore`] then replaces the log. The next write says so; until it is durable, this member acknowledges
-//!    no more than its old log held.
-//! 4. [`Raft::take_restored`] says that the state is to be replaced. No later entry is handed out before.
+//! 1. The leader emits `MsgSnap` through `take_messages`; the caller reports the result with [`Raft::report_snapshot`].
+//! 2. The follower steps the message once the data has arrived. If it needs the snapshot,
+//!    [`Raft::take_received_snapshot`] returns it, and the caller loads the data and makes it durable.
+//! 3. [`Raft::restore`] then replaces the log, and the next WAL write records that. Until the write is durable, the
+//!    follower acks nothing beyond its old log.
+//! 4. [`Raft::take_restored_index`] tells the caller to replace the state machine. No later entry is applied before
+//!    that.
 use super::membership::Membership;
 use super::{Log, Progress, Raft, Role, message, trace::Point};
 use crate::{MemberId, Moment, Note};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 
-/// Higher indexes are refused: the log must be able to grow behind them.
+/// Snapshots with a higher index are rejected, so that later log indexes cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
 pub fn message(to: MemberId, newest: &SnapshotMetadata) -> Message {
@@ -22,8 +23,8 @@ pub fn message(to: MemberId, newest: &SnapshotMetadata) -> Message {
     Message { snapshot: Some(snapshot), ..message::to(MessageType::MsgSnap, to) }
 }
 
-/// Whether a member can go on from this snapshot, and with the entries behind `base` after it. A member that joined
-/// later would not find itself in the snapshot's membership.
+/// Whether `member` can catch up from `snapshot` plus the log after `base`. A member that joined after the snapshot
+/// cannot, because it is missing from the snapshot's membership.
 pub fn serves(snapshot: &SnapshotMetadata, member: MemberId, base: u64) -> bool {
     snapshot.index >= base && Membership::of(&snapshot.conf_state).contains(member)
 }
@@ -41,13 +42,13 @@ impl Raft {
         self.newest_snapshot.take_if(|newest| newest.index == index);
     }
 
-    /// A member needs a newer snapshot than there is.
+    /// Whether an active peer needs a newer snapshot than this leader has.
     pub fn lacks_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.values().any(|progress| progress.needs_snapshot && progress.is_heard())
     }
 
-    /// The snapshot for `peer` has arrived (`complete`) or failed.
+    /// Reports that the snapshot transfer to `peer` has succeeded (`complete`) or failed.
     pub fn snapshot_sent(&mut self, peer: MemberId, index: u64, complete: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(peer)
@@ -56,7 +57,7 @@ impl Raft {
         }
     }
 
-    /// The lowest index among the snapshots under way.
+    /// The lowest index among the snapshots in flight.
     pub(super) fn snapshot_pending(&self) -> Option<u64> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.progress.values().filter_map(Progress::pending).min()
@@ -79,8 +80,8 @@ impl Raft {
         }
     }
 
-    /// Whether the snapshot holds committed entries that this member lacks. If its log has them and only did not know
-    /// that they are committed, it knows from here on.
+    /// Whether the snapshot contains committed entries that this member lacks. If the log already has the snapshot's
+    /// last entry, advances the commit index to it instead.
     fn needs(&mut self, metadata: &SnapshotMetadata) -> bool {
         if metadata.index > self.commit && self.log.term(metadata.index) == Some(metadata.term) {
             self.commit_to(metadata.index);
@@ -103,23 +104,23 @@ impl Raft {
         Ok(())
     }
 
-    /// The last snapshot that this member was sent and needs.
+    /// Takes the latest snapshot that this member has received and needs to install.
     pub fn take_offer(&mut self) -> Option<SnapshotMetadata> {
         self.offer.take()
     }
 
-    /// Replaces the log by a snapshot that was offered and is durable now. False if it is no longer needed: the log
-    /// has grown beyond it.
+    /// Replaces the log with a received snapshot whose data is now durable. Returns false if the log has caught up in
+    /// the meantime, making the snapshot obsolete.
     pub fn restore(&mut self, now: Moment, metadata: &SnapshotMetadata) -> bool {
         let is_old = metadata.term > self.ballot.term || !self.needs(metadata);
-        // A leader holds every committed entry.
+        // A leader never needs a snapshot, because it has every committed entry.
         if is_old || self.is_leader() || self.may_restore(metadata).is_err() {
             self.trace(|| Point::Restored(Box::new(metadata.clone())));
-            // The leader waits for an acknowledgement.
+            // Ack even an unneeded snapshot, because the leader waits for a response.
             self.match_up_to(self.commit, self.commit);
             return false;
         }
-        // A candidate asked for votes with the log that is replaced now.
+        // Abandon any campaign: its vote requests describe the log that is being replaced.
         if !matches!(self.role, Role::Follower(_)) {
             self.become_follower(now, self.ballot.term, None);
         }
@@ -132,13 +133,12 @@ impl Raft {
         self.notes.push(Note::SnapshotRestored { index, term: metadata.term, commit: kept });
         self.change_membership(now, Membership::of(&metadata.conf_state));
         self.has_snapshot(metadata.clone());
-        // Every log that can lead has the committed entries.
+        // The snapshot is committed, so it matches the log of any leader.
         self.match_up_to(index, index);
         true
     }
 
-    /// Once the snapshot that replaced the log is durable as such: the index of the snapshot that the state is to be
-    /// replaced by.
+    /// Returns the index of the snapshot that must replace the state machine, once the log reset is durable.
     pub fn take_restored(&mut self) -> Option<u64> {
         let base = self.log.base_index();
         if self.applying >= base || self.durability.durable() < base {
@@ -148,7 +148,7 @@ impl Raft {
         Some(base)
     }
 
-    /// The state has not followed the log yet; no later entry may be applied.
+    /// Whether a snapshot has replaced the log but not yet the state machine. No entry may be applied meanwhile.
     pub(super) fn is_restoring(&self) -> bool {
         self.applying < self.log.base_index()
     }

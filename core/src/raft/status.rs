@@ -1,4 +1,4 @@
-//! A snapshot of Raft's state for operators and tests.
+//! Reports Raft's current state to operators and tests.
 use super::{Mode, Raft, Role, progress::Progress};
 use crate::MemberId;
 use alloc::vec::Vec;
@@ -20,16 +20,16 @@ pub struct Status {
     pub vote: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub commit: u64,
-    /// The last entry that was handed out to be applied.
+    /// The index of the last entry passed to the state machine.
     pub applied: u64,
-    /// This member's log is durable up to here.
+    /// The index of the last locally durable entry.
     pub durable: u64,
     pub last_index: u64,
     pub last_term: u64,
     pub conf_state: ConfState,
-    /// The target of the leadership transfer under way.
+    /// The target of the leadership transfer in progress.
     pub transferee: Option<MemberId>,
-    /// A leader's view of the other members, ascending by id.
+    /// The replication progress of each peer, sorted by ID. Empty unless this member is the leader.
     pub peers: Vec<PeerStatus>,
 }
 
@@ -39,9 +39,9 @@ pub struct PeerStatus {
     pub matched: u64,
     pub next: u64,
     pub mode: Mode,
-    /// Appends under way.
+    /// The number of append messages in flight to the peer.
     pub inflight: usize,
-    /// Heard since the last quorum check.
+    /// Whether the peer has responded since the last quorum check.
     pub active: bool,
 }
 
@@ -55,7 +55,7 @@ impl Raft {
         }
     }
 
-    /// The voters, ascending; of a joint configuration, the new half.
+    /// The voters, sorted by ID. In a joint configuration, only the incoming voters.
     pub fn voters(&self) -> &[MemberId] {
         &self.membership.voters
     }
@@ -69,7 +69,7 @@ impl Raft {
         self.log.get(index)
     }
 
-    /// Whether this member leads and has heard the other since the quorum check before the last.
+    /// Whether this member is the leader and `peer` has responded within the last two quorum check intervals.
     pub fn hears(&self, other: MemberId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.get(other).is_some_and(Progress::is_heard)

@@ -1,4 +1,4 @@
-//! Unit tests of the parts; `tests/it/raft_scripts` and `tests/it/raft_sim` test the whole.
+//! Unit tests of Raft's components. The integration tests are in `tests/it/raft_scripts` and `tests/it/raft_sim`.
 mod log;
 mod membership;
 mod progress;

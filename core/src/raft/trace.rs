@@ -1,7 +1,7 @@
-//! The steps of Raft as they happen, for a checker that compares them with a specification. Nothing is kept before
-//! [`Raft::trace_steps`].
+//! Traces Raft's state transitions, so that a checker can validate them against a specification. Tracing is off until
+//! [`Raft::enable_tracing`].
 //!
-//! The points are those at which etcd-io/raft traces its state for its TLA+ specification, and the writes to the disk.
+//! The trace points match etcd-io/raft's for its TLA+ specification, with WAL writes added.
 use super::{Ballot, Raft, RoleKind, Write};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{ConfState, Entry, Message, SnapshotMetadata};
@@ -14,9 +14,9 @@ pub struct Step {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Point {
-    /// The member has started and applied what its log is known to have committed.
+    /// The member has started and applied the entries known to be committed.
     Started,
-    /// A message arrived. The steps up to `Handled` answer it.
+    /// A message arrived. The steps up to the next `MessageHandled` result from it.
     Received(Box<Message>),
     Handled,
     BecameFollower,
@@ -27,12 +27,12 @@ pub enum Point {
     Appended,
     /// A leader has advanced its commit index.
     Committed,
-    /// A message was made. It leaves with a later `Sent`, or never if its term ends first.
+    /// A message was queued. It is sent at a later `MessagesSent`, or dropped if the term changes first.
     Made(Box<Message>),
-    /// Every message whose promise is durable was sent.
+    /// All queued messages whose term and vote are durable were sent.
     Sent,
     Writing(Box<Write>),
-    /// The last write is durable.
+    /// The latest WAL write has become durable.
     Persisted,
     /// The membership has changed.
     Configured,
@@ -45,33 +45,33 @@ pub struct Variables {
     pub role: RoleKind,
     pub ballot: Ballot,
     pub commit: u64,
-    /// The last entry handed out to be applied.
+    /// The index of the last entry passed to the state machine.
     pub applying: u64,
-    /// That entry changes the membership, and is not applied yet.
+    /// Whether the entry at `applying_index` is a membership change that is not applied yet.
     pub conf_change_open: bool,
     pub conf_state: ConfState,
-    /// Index and term of the entry before the first that is in memory.
+    /// Index and term of the entry preceding the in-memory log.
     pub base: (u64, u64),
-    /// The log has not changed up to here since the step before.
+    /// The index up to which the log is unchanged since the previous step.
     pub kept: u64,
-    /// All entries behind `kept`.
+    /// All log entries after `unchanged_upto`.
     pub entries: Vec<Entry>,
 }
 
 impl Raft {
-    /// From now on, [`Raft::take_steps`] returns every step.
+    /// Starts recording state transitions for [`Raft::take_steps`].
     pub fn trace_steps(&mut self) {
         self.steps = Some(Vec::new());
         self.log.changed_from(self.log.base_index() + 1);
         self.trace(|| Point::Started);
     }
 
-    /// The steps since the last call, in order.
+    /// Drains the steps traced since the last call, in order.
     pub fn take_steps(&mut self) -> Vec<Step> {
         self.steps.as_mut().map(core::mem::take).unwrap_or_default()
     }
 
-    /// Costs one comparison unless the steps are wanted.
+    /// Records a step if tracing is enabled. Otherwise costs only one branch.
     #[inline]
     pub(super) fn trace(&mut self, point: impl FnOnce() -> Point) {
         if self.steps.is_some() {
@@ -98,7 +98,7 @@ impl Raft {
         }
     }
 
-    /// Traces the messages behind the first `before` of the outbox.
+    /// Traces the outbox messages from position `outbox_start` on as newly queued.
     pub(super) fn trace_made(&mut self, before: usize) {
         if self.steps.is_some() {
             let made: Vec<_> = self.outbox.range(before..).cloned().collect();

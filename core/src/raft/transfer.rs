@@ -1,7 +1,7 @@
-//! Leadership transfer. Ongaro's thesis 3.10.
+//! Leadership transfer. Ongaro's thesis §3.10.
 //!
-//! The leader lets the target catch up, tells it to campaign at once (MsgTimeoutNow), takes no proposals meanwhile, and
-//! gives up after an election timeout.
+//! The leader catches the target up and then tells it to campaign immediately (MsgTimeoutNow). It drops proposals
+//! meanwhile, and aborts the transfer after an election timeout.
 use super::candidate::Campaign;
 use super::progress::Progress;
 use super::{Raft, Role, message};
@@ -16,8 +16,8 @@ pub struct Transfer {
 }
 
 impl Raft {
-    /// Transfers leadership to `to`, or to the best suited voter, and returns the target. `status` or a note tells how it
-    /// ended. Errors: `NotLeader`; `BadLeaderTransferee` if there is no such voter.
+    /// Starts a leadership transfer to `to`, or to the best suited voter, and returns the target. The outcome shows in
+    /// `status` or a [`Note`]. Errors: `NotLeader`; `BadLeaderTransferee` if there is no such voter.
     pub fn transfer(&mut self, now: Moment, to: Option<MemberId>) -> Result<MemberId, ClientError> {
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NotLeader) };
         let under_way = leader.transfer.as_ref().map(|transfer| transfer.to);
@@ -45,7 +45,7 @@ impl Raft {
         Ok(to)
     }
 
-    /// Once the target holds the whole log it can win, and is told to campaign.
+    /// Sends `MsgTimeoutNow` once the transfer target has the whole log and so can win an election.
     pub(super) fn finish_transfer_when_ready(&mut self) {
         let last = self.log.last_index();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -66,12 +66,12 @@ impl Raft {
         }
     }
 
-    /// The voter, among those allowed, that was heard lately and holds most; the lowest id among equals.
+    /// Picks the best allowed voter for a leadership transfer: by recent activity, then match index, then lowest ID.
     pub fn transfer_target(&self, is_allowed: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_allowed = |member: MemberId| self.membership.is_voter(member) && is_allowed(member);
         let voters = leader.progress.iter().filter(|(member, _)| is_allowed(*member));
-        // `max_by_key` returns the last of the greatest, hence `rev`.
+        // `max_by_key` returns the last maximum, so iterate in reverse to prefer the lowest ID.
         let merit = |(_, peer): &(MemberId, &Progress)| (peer.active, peer.was_active, peer.matched);
         voters.rev().max_by_key(merit).map(|(member, _)| member)
     }

@@ -14,10 +14,10 @@ pub struct Ballot {
 }
 
 impl Raft {
-    /// Grants or rejects a vote in a term that is not below this member's. Raft 5.2 and 5.4.1; pre-votes: Ongaro's
-    /// thesis 9.6.
+    /// Grants or rejects a vote request whose term is at least the local term. Raft paper §5.2 and §5.4.1; PreVote:
+    /// Ongaro's thesis §9.6.
     ///
-    /// A learner votes too: it may have been promoted without having heard of it yet.
+    /// A learner votes too, because it may have been promoted without knowing it yet.
     pub(super) fn handle_vote_request(&mut self, now: Moment, m: &Message, kind: MessageType) {
         let candidate = MemberId(m.from);
         let is_pre_vote = kind == MessageType::MsgPreVote;
@@ -37,7 +37,7 @@ impl Raft {
                 self.ballot.vote = Some(candidate);
                 self.restart_election_timer(now);
             }
-            // A pre-vote is granted for the term it asks about, which is not this member's.
+            // A granted pre-vote carries the requested term, not the local term.
             let term =
                 if self.bugs.has(SeededBug::PrevoteLocalTerm) { self.ballot.term.max(1) } else { m.term };
             self.send(Message { term, ..message::to(response, candidate) });
@@ -46,16 +46,16 @@ impl Raft {
         }
     }
 
-    /// A rejection carries the commit index. The candidate may still ask removed members, and a removed member whose log
-    /// is longer would reject it for ever if it could not pass on that it was removed. etcd leaves these fields empty and
-    /// does not read them.
+    /// Rejects a vote and attaches the commit index. A candidate may still need the vote of a removed member with a
+    /// longer log, and would be rejected forever unless it learns that the removal is committed. etcd neither sets nor
+    /// reads these fields.
     pub(super) fn reject_vote(&mut self, candidate: MemberId, response: MessageType) {
         let (commit, log_term) = (self.commit, self.log.term(self.commit).unwrap_or(0));
         self.send(Message { commit, log_term, reject: true, ..message::to(response, candidate) });
     }
 
-    /// Whether this member leads, or has heard its leader within the last election timeout. It then ignores vote requests:
-    /// a member that was cut off must not topple a working leader (Ongaro's thesis 4.2.3 and 6.2).
+    /// Whether this member is the leader or has heard from it within an election timeout. If so, it ignores vote
+    /// requests, so that a partitioned member cannot disrupt a live leader (Ongaro's thesis §4.2.3 and §6.2).
     pub(super) fn has_working_leader(&self, now: Moment) -> bool {
         self.leader.is_some() && (self.is_leader() || now - self.heard < self.settings.election_timeout)
     }

@@ -1,4 +1,5 @@
-//! Requests of the operator or of the process itself: leadership transfer. Membership changes are in `members`.
+//! Administrative requests from the operator or the server itself: leadership transfer. Membership changes are in
+//! `members`.
 use super::Replica;
 use crate::{ClientError, MemberId, Moment, Order, Outcome, Reply, Ticket};
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ impl Replica {
         if to == Some(self.config.me.id) {
             return self.reply(ticket, Ok(Reply::Done));
         }
-        // Without a connection to any voter there is no target.
+        // Only a connected voter is chosen as the default transfer target.
         let to = to.or_else(|| self.raft.transfer_target(|voter| self.linked.contains_key(&voter)));
         let to = match to.ok_or(ClientError::Unhealthy).and_then(|to| self.raft.transfer(now, Some(to))) {
             Ok(to) => to,
@@ -35,7 +36,7 @@ impl Replica {
         match &mut self.transfer {
             Some(transfer) if transfer.to == to => transfer.tickets.push(ticket),
             _ => {
-                // Raft has given up an earlier target.
+                // Raft has aborted any transfer to another target, so fail the clients that wait for it.
                 self.end_transfer(Err(ClientError::TransferTookTooLong));
                 let deadline = now + self.config.request_timeout();
                 self.transfer = Some(Transfer { tickets: alloc::vec![ticket], to, deadline });
@@ -49,7 +50,7 @@ impl Replica {
         }
     }
 
-    /// Called when the leader changes.
+    /// Completes or fails the pending leadership transfer when `leader` becomes the leader.
     pub(super) fn transferred(&mut self, leader: MemberId) {
         let Some(transfer) = &self.transfer else { return };
         if transfer.to == leader {

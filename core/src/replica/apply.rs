@@ -1,4 +1,4 @@
-//! Applying committed entries: the state changes, and clients of this member get their replies.
+//! Applies committed entries to the state machine and replies to the local clients that proposed them.
 use super::{Replica, boot::own_data, proposals::Waiter, reads::Reader};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
@@ -15,13 +15,13 @@ use detcd_proto::{
     raftpb::{ConfChangeType, Entry},
 };
 
-/// Entries are taken from Raft in batches of this many bytes for each visit that is left, so that few are put back.
+/// Bytes of entries to fetch from Raft per record left in the apply budget, so that few entries need to be put back.
 const ENTRY_BYTES_PER_VISIT: usize = 128;
 
 impl Replica {
-    /// Applies committed entries, as far as one turn may. Returns whether the limit on visits has ended that.
+    /// Applies committed entries within the budget of one turn. Returns whether the record budget ran out.
     pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) -> bool {
-        // Under a memory limit, a replay compacts and spills between slices, as the process before it did.
+        // Under a memory limit, WAL replay must pause to compact and spill values, as the previous process did.
         let is_whole = self.is_replaying && self.config.memory.is_none()
             || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
         let mut budget =
@@ -62,7 +62,7 @@ impl Replica {
         is_sliced
     }
 
-    /// Begins or continues an entry. It becomes `paused_entry` if the budget ends first.
+    /// Starts or resumes applying `entry`. If the budget runs out first, stores it in `paused_entry`.
     fn apply_slice(&mut self, now: Moment, entry: Entry, budget: &mut Budget, effects: &mut Effects) {
         let is_next =
             entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
@@ -87,7 +87,7 @@ impl Replica {
         }
     }
 
-    /// With [`SeededBug::PutsAnotherValue`], the entry that one member applies instead now and then.
+    /// For [`SeededBug::PutsAnotherValue`]: occasionally returns a put with a corrupted value, on one member only.
     fn puts_another_value(&self, entry: &Entry) -> Option<Entry> {
         if !self.config.bugs.has(SeededBug::PutsAnotherValue) || !entry.index.is_multiple_of(16) {
             return None;
@@ -133,7 +133,7 @@ impl Replica {
             }
             (Some(Waiter::Publish), _) => self.published(),
             (Some(Waiter::Compaction), _) => self.auto_compaction_ended(now, outcome),
-            // Another member may lead by now: the leader has to be confirmed again.
+            // Leadership may have changed meanwhile, so confirm it again before renewing the lease.
             (Some(Waiter::Renewal { ticket, lease }), _) => {
                 self.read_as_leader(now, Reader::KeepAlive { ticket, lease });
             }
@@ -151,15 +151,15 @@ impl Replica {
             Event::None | Event::Compacted { .. } | Event::Unsupported(_) => {}
             Event::TermBegun => {
                 if self.raft.is_leader() && self.applied_term == self.raft.term() {
-                    // First drops the lease deadlines of an earlier term.
+                    // Handle the leader change first, which discards the lease deadlines of an earlier term.
                     self.notice_leader(now);
-                    // Once a term: a refused membership change leaves an empty entry too, which must not renew the
-                    // leases.
+                    // Promote leases only once per term: a rejected membership change also leaves a no-op entry, which
+                    // must not extend them.
                     if self.deadlines.is_none() {
                         self.promote_leases(now);
                     }
                 }
-                // The new leader can answer reads now.
+                // The new leader has committed an entry of its term, so it can serve ReadIndex requests now.
                 self.retry_read_round(now);
             }
             Event::Membership(change) => {
@@ -189,7 +189,7 @@ impl Replica {
             }
             Event::LeaseGranted(id) => self.lease_granted(now, id),
             Event::LeaseRevoked(id) => self.lease_revoked(id),
-            // Tokens do not survive a restart: ignore token changes during log replay.
+            // Auth tokens do not survive a restart, so ignore token changes during WAL replay.
             Event::Tokens(_) if self.is_replaying => {}
             Event::Tokens(change) => effects.push(Effect::Tokens(change)),
             Event::LeasesCheckpointed(ids) => self.leases_checkpointed(request, &ids),
@@ -202,7 +202,7 @@ impl Replica {
         }
     }
 
-    /// Raises a NOSPACE alarm for this member, unless it has one. Returns whether it has proposed that.
+    /// Proposes a NOSPACE alarm for this member, unless it is already active. Returns whether a proposal was made.
     pub(super) fn raise_no_space(&mut self, now: Moment) -> bool {
         let alarm = AlarmMember { member_id: self.config.me.id.0, alarm: AlarmType::Nospace.into() };
         if self.state.alarms.has(&alarm) || self.is_replaying {
@@ -215,7 +215,7 @@ impl Replica {
         self.propose(now, Waiter::Alarm, request).is_ok()
     }
 
-    /// Fills in the fields of the header that differ between members.
+    /// Fills in the member-specific fields of the response header.
     fn with_header(&self, outcome: Outcome) -> Outcome {
         outcome.map(|mut reply| {
             if let Some(header) = header_of(&mut reply) {

@@ -1,4 +1,4 @@
-//! Starting a member: as part of a new cluster, or from what its checkpoint and log say.
+//! Starts a member, either by bootstrapping a new cluster or by recovering from its checkpoint and WAL.
 use super::{
     Replica,
     checkpoints::Checkpoints,
@@ -31,15 +31,16 @@ use detcd_proto::{etcdserverpb::Metadata, raftpb};
 /// The revision of an empty keyspace.
 const FIRST_REVISION: i64 = 1;
 
-/// Connections advance the first election for this long, as in etcd. A member that finds its peers later was cut off.
+/// How long after startup new peer connections still shorten the first election timeout, as in etcd. A member that
+/// connects later was partitioned.
 const FIRST_ELECTION_WINDOW: Span = Span::secs(5);
 
 /// A member's data as read back from its disk.
 #[derive(Debug)]
 pub struct Recovered {
-    /// `None`: the log is complete from its first entry on, and [`wal::Replayed::restored`] is none.
+    /// The checkpoint to start from. If `None`, the WAL must start at index 1 and record no restored snapshot.
     pub checkpoint: Option<Restored>,
-    /// Must have passed [`wal::Replayed::check`] for a start behind the checkpoint.
+    /// The WAL's contents. Must have passed [`wal::Replayed::check`] for a start from `checkpoint`.
     pub log: wal::Replayed,
 }
 
@@ -53,16 +54,16 @@ struct Origin {
     /// Index and term of the entry before `entries`.
     base: (u64, u64),
     entries: Vec<raftpb::Entry>,
-    /// The log has to be begun, or entries to be added, before this member takes part.
+    /// Whether the WAL must be created, or bootstrap entries written, before this member participates in Raft.
     is_founding: bool,
-    /// So many of `entries`, at their end, are not on the disk yet.
+    /// The number of trailing `entries` that are not durable yet.
     unwritten: usize,
-    /// See [`wal::Replayed::forgotten`].
+    /// The last index of possibly acked entries that the disk has lost, or 0.
     forgotten: u64,
 }
 
 impl Origin {
-    /// A member of a new cluster, or one that joins: it has no entries and waits for its leader.
+    /// The initial state of a member without data. A member that joins an existing cluster starts with an empty log.
     fn new(config: &Config) -> Origin {
         let metadata = Metadata { node_id: config.me.id.0, cluster_id: config.cluster_id.0 };
         let entries = founding_entries(&config.bootstrap);
@@ -124,8 +125,8 @@ impl Origin {
 }
 
 impl Replica {
-    /// Starts from a checkpoint and the log, or as part of a new cluster if `recovered` is none. Applies every entry that the
-    /// log is known to have committed.
+    /// Starts from a checkpoint and the WAL, or as a new member if `recovered` is `None`. Applies every entry that is
+    /// known to be committed.
     pub fn boot(
         config: Config,
         recovered: Option<Recovered>,
@@ -240,20 +241,20 @@ impl Replica {
         replica
     }
 
-    /// Applies the committed entries of the log, without the announcements that were made before this start.
+    /// Applies the committed entries from the WAL, suppressing the notifications already sent before the restart.
     ///
-    /// Pauses and returns the keyspace when its hot records need a spill file. Call [`Replica::replayed_spill`] then, and
-    /// this again.
+    /// Pauses and returns the keyspace when values must move from the heap to a spill file. The caller then calls
+    /// [`Replica::finish_replay_spill`], and `replay` again.
     pub fn replay(&mut self, now: Moment, effects: &mut Effects) -> Option<Keyspace> {
         self.state.members.overlooks_promotions = true;
         while self.is_behind {
             self.apply_committed(now, effects);
             self.count_written();
-            // There are no watchers yet.
+            // Discard the watch events: there are no watchers during WAL replay.
             self.changes = Vec::new();
             self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
             if let Some(budget) = self.config.memory {
-                // The records that the last process had removed may not fit beside the others.
+                // Finish compactions now: the records that the previous process had removed may not fit in memory.
                 while !self.state.store.compact_step(self.config.compaction_batch) {}
                 self.raft.forget_for_silent(budget.log);
                 if self.is_over_hot_budget() && self.is_spill_idle() {
@@ -266,7 +267,7 @@ impl Replica {
         None
     }
 
-    /// Takes the spill file that [`Replica::replay`] asked for; `None` if writing it failed.
+    /// Accepts the spill file that [`Replica::replay`] requested. `cold` is `None` if writing it failed.
     pub fn replayed_spill(&mut self, now: Moment, cold: Option<ColdRecords>) {
         self.spilled(now, cold);
         self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);
@@ -277,14 +278,14 @@ impl Replica {
         self.state.members.overlooks_promotions = false;
         let revision = self.state.store.keyspace().revision();
         self.compactor = Compactor::new(self.config.auto_compaction, now, revision);
-        // Counts begin at this start.
+        // Reset the counters, so that they exclude the entries replayed from the WAL.
         self.written = Written::default();
         self.state.tally = Arc::default();
         if self.config.bugs.has(SeededBug::AuthNotReplayedEqually) {
             self.state.auth.count_last_change_again();
         }
         if self.config.bugs.has(SeededBug::LeaseIdOrder) {
-            // As if ids were ordered as unsigned numbers, and read up to the highest signed one.
+            // Seeded bug: lose negative lease IDs, as a scan in unsigned order up to `i64::MAX` would.
             let leases = &mut self.state.leases;
             while let Some(id) = leases.iter().next().map(|(id, _)| *id).filter(|id| *id < 0) {
                 leases.revoke(id);
@@ -296,17 +297,17 @@ impl Replica {
     }
 }
 
-/// Copies the data of a recovered entry. They may be a slice of a whole segment, which must not stay for a few entries.
+/// Copies a recovered entry's payload, so that it does not pin the buffer of a whole WAL segment.
 pub(super) fn own_data(entry: &mut raftpb::Entry) {
     entry.data = entry.data.as_deref().map(Bytes::copy_from_slice);
 }
 
-/// The index from which on the entries of the log lead to the state; 0 if they make all of it.
+/// The index of the restored snapshot that the log builds on, or 0 if the log alone reproduces the state.
 ///
-/// The entries before it name the members of a cluster that began with a restored snapshot, and contain nothing of
-/// the snapshot's data. A member that joins can be sent only the entries behind it.
+/// In a cluster restored from a snapshot, the entries up to this index only add the members and contain none of the
+/// snapshot's data. Only later entries may be sent to a joining member.
 fn led_from(config: &Config, log: &wal::Replayed, checkpoint: Option<&Restored>) -> u64 {
-    // No entry of the founding term changes a key, so a state of that term that has any came with a restored
+    // Bootstrap entries never change keys, so any revision in a checkpoint of the bootstrap term came from a restored
     // snapshot.
     let is_brought = |restored: &&Restored| {
         restored.log_position.term <= wal::FOUNDING_TERM && restored.view.keyspace.revision() > FIRST_REVISION
@@ -316,8 +317,8 @@ fn led_from(config: &Config, log: &wal::Replayed, checkpoint: Option<&Restored>)
     if config.bugs.has(SeededBug::RestoredLogIsWhole) { 0 } else { index }
 }
 
-/// The entries to keep in memory: those behind the checkpoint at `start`, and some before it for members that lag,
-/// but none up to `led_from`. Also index and term of the entry before the first of them.
+/// Selects the entries to keep in memory: all after the checkpoint at `start`, plus catch-up entries before it, but
+/// none up to `restored_snapshot_index`. Also returns the index and term of the entry preceding them.
 fn behind(
     start: (u64, u64),
     led_from: u64,
@@ -327,7 +328,7 @@ fn behind(
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return (start, entries) };
     let first = first.index;
     if last.index < start.0 {
-        // The log ends before the checkpoint, so no entry of it follows.
+        // The checkpoint covers the whole log, so no entries remain.
         return (start, Vec::new());
     }
     if first > start.0 {

@@ -1,6 +1,6 @@
 //! Proposed membership changes, and the clients that wait for them.
 //!
-//! There is no timeout here: a change that met another one has become an empty entry, and only its client knows when
+//! There is no timeout: a change proposed while another is pending becomes a no-op entry, and its client decides when
 //! to give up, as in etcd.
 use crate::Ticket;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -10,12 +10,13 @@ use bytes::Bytes;
 pub struct Changes {
     waiting: BTreeMap<u64, Ticket>,
     arrivals: VecDeque<u64>,
-    /// Changes that wait for a leader. A change is proposed only once.
+    /// Membership changes queued until there is a leader. Each is proposed only once.
     unsent: VecDeque<(u64, Bytes)>,
 }
 
 impl Changes {
-    /// Returns the oldest ticket if it had to make room. Clients that gave up are not removed, so at most `limit` wait.
+    /// Registers a waiting client. Clients that give up are never removed, so beyond `limit` the oldest ticket is
+    /// evicted and returned.
     pub fn wait(&mut self, id: u64, ticket: Ticket, limit: usize) -> Option<Ticket> {
         self.waiting.insert(id, ticket);
         self.arrivals.push_back(id);
@@ -31,7 +32,7 @@ impl Changes {
         self.unsent.push_back((id, data));
     }
 
-    /// The oldest queued change that is still waited for.
+    /// Dequeues the oldest unsent membership change that still has a waiting client.
     pub fn next_unsent(&mut self) -> Option<(u64, Bytes)> {
         while let Some((id, data)) = self.unsent.pop_front() {
             if self.waiting.contains_key(&id) {

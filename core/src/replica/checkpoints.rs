@@ -1,58 +1,59 @@
-//! Writing checkpoints of the state, and when the log before them can go. The pacer says when one is worth its cost.
+//! Takes checkpoints of the state and decides when older WAL files can be purged. The pacer decides when a checkpoint
+//! is worth its cost.
 //!
-//! There is one at a time: the state is frozen as a view, written and made durable by the driver, and then marked in
-//! the log. Only the mark makes a checkpoint count. The newest two are kept, with the log from the older one on: if
-//! the newest cannot be read, the other one and the log make the same state. The governor gives up the older one when
-//! the disk needs the room.
+//! One checkpoint is in progress at a time: the driver writes and fsyncs an immutable view, and a snapshot record in
+//! the WAL (the "mark") then makes it valid. The newest two checkpoints are kept, with the WAL since the older, so that
+//! recovery can fall back if the newest is unreadable. The governor drops the older checkpoint when disk space is
+//! short.
 use super::{Replica, storage::StorageVersion};
 use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition, store::Holder};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
 const KEPT: usize = 2;
-/// The pause after a failure, in election timeouts; it doubles with each further failure.
+/// The initial backoff after a failed checkpoint, in election timeouts. Doubles with each further failure.
 const RETRY_TIMEOUTS: u64 = 5;
 const RETRY_DOUBLINGS_MAX: u32 = 6;
 
 #[derive(Clone, Debug)]
 pub struct Checkpoints {
     phase: Phase,
-    /// Indexes of the marked checkpoints that can be read, ascending.
+    /// The log indexes of the valid, readable checkpoints, ascending.
     kept: Vec<u64>,
     /// The size of the newest checkpoint, in bytes.
     bytes: u64,
-    /// The value of [`Persist::written`](super::Persist::written) when the newest was taken.
+    /// The value of [`WalWrites::bytes_written`](super::WalWrites::bytes_written) when the newest checkpoint was taken.
     taken_at: u64,
-    /// Bytes of the log behind the newest that were written before this start.
+    /// WAL bytes written after the newest checkpoint but before this process started.
     read_back: u64,
-    /// Failures since the last success.
+    /// The number of consecutive failed checkpoint attempts.
     failures: u32,
-    /// The newest checkpoint could not be read: write one again, even if no entry was applied since.
+    /// The newest checkpoint is unreadable, so write another even if no entry was applied since.
     is_newest_lost: bool,
-    /// Files to remove at the next settling.
+    /// The checkpoints and WAL files to delete at the end of the turn.
     to_forget: Option<Forgettable>,
     pub storage: StorageVersion,
-    /// See [`Pressure::lacks_checkpoint_room`](crate::Pressure::lacks_checkpoint_room).
+    /// Whether the disk has no space for another checkpoint, as reported by the last [`Pressure`](crate::Pressure).
     pub lacks_room: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Phase {
     Idle,
-    /// The last attempt failed.
+    /// The last checkpoint attempt failed. The next may start at `until`.
     Resting {
         until: Moment,
     },
-    /// The driver writes the checkpoint. `taken_at`: as in [`Checkpoints`].
+    /// The driver is writing the checkpoint, which was taken when `wal_offset` bytes had been written to the WAL.
     Writing {
         log_position: LogPosition,
         taken_at: u64,
     },
-    /// The checkpoint is durable; the log's next write marks it.
+    /// The checkpoint file is durable. The next WAL write will record it.
     Written {
         mark: walpb::Snapshot,
     },
-    /// The write with the mark is under way.
+    /// The WAL write that records the checkpoint is in flight.
     Marking {
         mark: walpb::Snapshot,
     },
@@ -61,16 +62,16 @@ enum Phase {
 /// The growth of the log since the newest checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointBacklog {
-    /// The size of that checkpoint, in bytes.
+    /// The size of the newest checkpoint, in bytes.
     pub bytes: u64,
     pub entries: u64,
     pub log_bytes: u64,
     pub spills: u32,
-    /// Values still move to that checkpoint.
+    /// Whether values are still being relocated to the newest checkpoint's mmap.
     pub is_relocating: bool,
 }
 
-/// Checkpoints and log entries that no start needs any more.
+/// The checkpoints and WAL entries that recovery no longer needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Forgettable {
     pub checkpoints_below: u64,
@@ -78,8 +79,8 @@ pub struct Forgettable {
 }
 
 impl Checkpoints {
-    /// `newest`: index and size of the checkpoint that the state was made from; `read_back`: bytes of the log behind
-    /// it.
+    /// `newest` is the index and size of the checkpoint that the state was loaded from. `recovered_wal_bytes` is the
+    /// size of the WAL after that checkpoint.
     pub fn new(newest: Option<(u64, u64)>, read_back: u64) -> Checkpoints {
         Checkpoints {
             phase: Phase::Idle,
@@ -95,7 +96,7 @@ impl Checkpoints {
         }
     }
 
-    /// The checkpoint that the next write of the log marks.
+    /// Returns the snapshot record for the next WAL write, if a durable checkpoint is waiting to be recorded.
     pub fn mark(&mut self) -> Option<walpb::Snapshot> {
         let Phase::Written { mark } = &self.phase else { return None };
         let mark = mark.clone();
@@ -103,7 +104,7 @@ impl Checkpoints {
         Some(mark)
     }
 
-    /// When the next attempt may begin after a failure.
+    /// When the backoff after a failed checkpoint expires.
     pub fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Resting { until } => Some(until),
@@ -111,8 +112,8 @@ impl Checkpoints {
         }
     }
 
-    /// The state was replaced by a leader's snapshot, which is marked already. No older checkpoint or log entry leads
-    /// there.
+    /// Makes a leader's snapshot, already recorded in the WAL, the only checkpoint. Older checkpoints and entries
+    /// cannot reproduce its state, so they are purged.
     pub fn restored(&mut self, index: u64, bytes: u64, written: u64) {
         self.kept = Vec::from([index]);
         self.is_newest_lost = false;
@@ -123,7 +124,7 @@ impl Checkpoints {
         self.to_forget = Some(Forgettable { checkpoints_below: index, log_upto: index });
     }
 
-    /// This checkpoint cannot be read from the disk. Its contents are still in memory.
+    /// Schedules a rewrite from memory if the unreadable checkpoint at `index` is the newest.
     pub fn lost(&mut self, index: u64, retry_at: Moment) {
         if index == self.newest() {
             self.is_newest_lost = true;
@@ -141,7 +142,7 @@ impl Checkpoints {
         !matches!(self.phase, Phase::Idle | Phase::Resting { .. })
     }
 
-    /// Gives up all that a start from the newest checkpoint does not need.
+    /// Schedules the deletion of all files that recovery from the newest checkpoint does not need.
     pub fn drop_older(&mut self) {
         let newest = self.newest();
         if newest > 0 && !self.is_newest_lost {
@@ -159,7 +160,8 @@ impl Checkpoints {
         self.kept.last().copied().unwrap_or(0)
     }
 
-    /// A replay has corrected the length of its last write, behind which a checkpoint may have been taken.
+    /// When replaying a recording, corrects the WAL offset of a checkpoint taken right after the last write, whose
+    /// length may differ from the recorded length.
     pub fn move_log_end(&mut self, replayed: u64, recorded: u64) {
         let writing =
             if let Phase::Writing { taken_at, .. } = &mut self.phase { Some(taken_at) } else { None };
@@ -182,7 +184,7 @@ impl Replica {
         let newest = self.checkpoints.newest();
         let written = self.persist.written();
         let is_due = self.pace.checkpoint || self.is_old_checkpoint_due(now);
-        // While a leader's snapshot is installed, Raft's membership is ahead of the state.
+        // Take no checkpoint while installing a leader's snapshot: Raft's membership is then ahead of the state.
         let is_lost = self.checkpoints.is_newest_lost;
         let may = (self.applied > newest || is_lost) && !self.install.is_restoring();
         let is_too_new = self.checkpoints.storage.above_cluster().is_some();
@@ -224,19 +226,19 @@ impl Replica {
         self.checkpoints.phase = Phase::Writing { log_position, taken_at: written };
     }
 
-    /// Whether a seeded bug needs the update before the last.
+    /// Whether a seeded bug checkpoints stale state, and so needs the previous state update to be retained.
     pub(super) fn checkpoints_stale_state(&self) -> bool {
         self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn)
             || self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex)
     }
 
-    /// `None` while no checkpoint can begin.
+    /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
     pub(super) fn checkpoint_backlog(&self) -> Option<CheckpointBacklog> {
         let may = self.checkpoints.is_idle() && !self.install.is_restoring() && !self.is_founding;
         (may && !self.checkpoints.lacks_room).then(|| self.since_checkpoint())
     }
 
-    /// The applied state and its place in the log, for a member that stops. `None` if there is no consistent state.
+    /// The applied state and its log position at shutdown. `None` if there is no consistent state.
     pub fn final_state(&self) -> Option<(crate::View, LogPosition)> {
         let is_consistent = self.applied > 0 && !self.install.is_restoring() && !self.is_founding;
         is_consistent.then(|| (self.view(), self.log_position()))
@@ -253,7 +255,7 @@ impl Replica {
         }
     }
 
-    /// The driver has written the checkpoint, and it is durable. Returns whether it is of the present state's past.
+    /// Handles a checkpoint that the driver has made durable. Returns false if a leader's snapshot has superseded it.
     pub(super) fn checkpoint_done(&mut self, index: u64, bytes: u64) -> bool {
         let phase = core::mem::replace(&mut self.checkpoints.phase, Phase::Idle);
         let Phase::Writing { log_position: LogPosition { index: asked, term, conf_state }, taken_at } = phase
@@ -272,7 +274,7 @@ impl Replica {
         self.checkpoints.read_back = 0;
         self.checkpoints.failures = 0;
         if core::mem::take(&mut self.checkpoints.is_newest_lost) && !is_again {
-            // A start cannot rely on the unreadable one.
+            // Recovery cannot fall back to the unreadable checkpoint, so stop retaining it.
             self.checkpoints.kept.pop();
         }
         let mark = walpb::Snapshot { index, term, conf_state: Some(conf_state) };
@@ -281,8 +283,8 @@ impl Replica {
         true
     }
 
-    /// The driver could not write the checkpoint and has removed what there was of it. The log is complete, so
-    /// nothing is lost.
+    /// Backs off after the driver failed to write a checkpoint and deleted the partial files. No data is lost, because
+    /// the WAL is complete.
     pub(super) fn checkpoint_failed(&mut self, now: Moment, index: u64) {
         assert!(
             matches!(&self.checkpoints.phase, Phase::Writing { log_position, .. } if log_position.index == index),
@@ -294,7 +296,8 @@ impl Replica {
         self.checkpoints.phase = Phase::Resting { until: now + wait };
     }
 
-    /// The mark is durable: the checkpoint counts, and the ones it replaces can go.
+    /// Called once the checkpoint's WAL record is durable. Compacts the log and schedules the purge of superseded
+    /// files.
     pub(super) fn checkpoint_marked(&mut self) {
         let phase = core::mem::replace(&mut self.checkpoints.phase, Phase::Idle);
         let Phase::Marking { mark } = phase else { panic!("only a mark on its way can arrive") };
@@ -313,7 +316,7 @@ impl Replica {
         if first > before {
             self.notes.push(Note::LogCompacted { index: first - 1 });
         }
-        // The log is replaced only if there is a second checkpoint to fall back to.
+        // Purge the WAL only if there is a second checkpoint to fall back to.
         if let [older, _] = kept[..] {
             let log_upto = older.min(catch_up_from);
             self.checkpoints.to_forget = Some(Forgettable { checkpoints_below: older, log_upto });
@@ -323,7 +326,7 @@ impl Replica {
     }
 
     pub(super) fn forget(&mut self, effects: &mut Effects) {
-        // Only the old log shows what this member may have acknowledged.
+        // After a loss of entries, keep the old WAL: it is the only evidence of what this member may have acked.
         if self.raft.lacks_tail() && !self.config.bugs.has(SeededBug::VotePromiseForgotten) {
             return;
         }

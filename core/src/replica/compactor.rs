@@ -1,8 +1,8 @@
 //! Automatic compaction (`--auto-compaction-mode`, `--auto-compaction-retention`).
 //!
-//! Every member remembers which revision was current when, by its own clock; only the leader proposes. So a new
-//! leader knows what it may compact, a member that has just started waits until it does, and no time is ever sent or
-//! stored.
+//! Every member samples the current revision by its own clock, but only the leader proposes compactions. A new leader
+//! therefore knows what it may compact, a restarted member waits until its samples are old enough, and no timestamp is
+//! ever sent or stored.
 use super::{Replica, proposals::Waiter};
 use crate::{ClientError, Moment, Note, Outcome, Retention, SeededBug, Span};
 use alloc::{boxed::Box, collections::VecDeque};
@@ -10,20 +10,20 @@ use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
 /// The longest time between two compactions.
 const INTERVAL_MAX: Span = Span::secs(3600);
-/// The revision is checked this many times between two compactions, and a failed one is tried again as soon.
+/// How often the revision is sampled per compaction interval. A failed compaction is retried at the next sample.
 const CHECKS_PER_INTERVAL: u64 = 10;
-/// The shortest time between two checks.
+/// The minimum interval between two auto-compaction checks.
 const CHECK_INTERVAL_MIN: Span = Span::millis(10);
 
 #[derive(Clone, Debug)]
 pub struct Compactor {
     retention: Option<Retention>,
-    /// The next check.
+    /// When the next auto-compaction check is due.
     due: Moment,
-    /// With a period only: when each revision became current, oldest first. All but the first are younger than the
-    /// period, once there is one that is not.
+    /// Periodic mode only: samples of (time, revision), oldest first. At most the first is older than the retention
+    /// period.
     seen: VecDeque<(Moment, i64)>,
-    /// The last successful compaction, or this member's start.
+    /// The time of the last successful compaction, or of this member's startup.
     last: Moment,
     under_way: Option<Attempt>,
 }
@@ -47,7 +47,7 @@ impl Compactor {
         self.retention.map(|_| self.due)
     }
 
-    /// The time between two checks.
+    /// The interval between two auto-compaction checks.
     fn pause(&self) -> Span {
         match self.retention {
             Some(Retention::Period(period)) => {
@@ -68,7 +68,7 @@ impl Compactor {
         }
     }
 
-    /// The highest revision that the retention lets go, if a compaction is due. `revision`: the current one.
+    /// The revision to compact to, given the current `revision`. `None` if no compaction is due.
     fn wanted(&self, now: Moment, revision: i64) -> Option<i64> {
         match self.retention? {
             Retention::Period(period) => {
@@ -87,7 +87,7 @@ fn interval(period: Span) -> Span {
 }
 
 impl Replica {
-    /// Checks the revision when it is time to, and proposes a compaction if one is due.
+    /// Samples the revision periodically, and proposes a compaction if one is due.
     pub(super) fn compact_automatically(&mut self, now: Moment) {
         if self.compactor.due().is_none_or(|due| now < due) {
             return;
@@ -103,7 +103,7 @@ impl Replica {
         let Some(wanted) = self.compactor.wanted(now, revision) else { return };
         let wanted = if self.config.bugs.has(SeededBug::CompactsTooMuch) { revision } else { wanted };
         if wanted <= compacted {
-            // A client has compacted as far.
+            // A client has already compacted at least up to the target revision.
             self.compactor.last = now;
             return;
         }
@@ -117,7 +117,7 @@ impl Replica {
         }
     }
 
-    /// A failed compaction is tried again at the next check.
+    /// Records the outcome of an automatic compaction. A failure is retried at the next check.
     pub(super) fn auto_compaction_ended(&mut self, now: Moment, outcome: Outcome) {
         let Some(Attempt { revision, since }) = self.compactor.under_way.take() else { return };
         let Some(retention) = self.compactor.retention else { return };

@@ -1,8 +1,8 @@
-//! `--force-new-cluster`: a new one-member cluster from the existing data, when the other members are lost.
+//! `--force-new-cluster`: creates a one-member cluster from the existing data when the other members are lost.
 //!
-//! The whole log counts as committed, and membership changes are appended that leave this member as the only one.
-//! etcd drops the entries that are not known to be committed; a member often learns of a commit only with the next
-//! write, and acknowledged writes must not be lost.
+//! The whole log is treated as committed, and membership changes are appended that remove all other members. etcd
+//! instead drops the entries not known to be committed. That can lose acknowledged writes, because a member often
+//! learns of a commit only with the next write.
 use crate::{
     Config, Member,
     checkpoint::LogPosition,
@@ -17,8 +17,8 @@ use detcd_proto::{
     raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState},
 };
 
-/// Appends the membership changes, commits the whole log, and returns how many entries were appended. `members`: as
-/// they were at `log_position`.
+/// Appends membership changes that remove all other members, commits the whole log, and returns the number of appended
+/// entries. `members` is the membership at `log_position`.
 pub fn make_sole_member(
     config: &Config,
     log_position: &LogPosition,
@@ -29,7 +29,7 @@ pub fn make_sole_member(
     let behind = entries.iter().filter(|entry| entry.index > log_position.index);
     for entry in behind.filter(|entry| entry.r#type == EntryType::EntryConfChange as i32) {
         if let Ok(change) = ConfChange::decode(entry.data.clone().unwrap_or_default()) {
-            // A change that is refused here was refused when it was applied.
+            // Ignore errors: a change that is rejected here was also rejected at apply time.
             members.change(entry.index, &change).ok();
         }
     }
@@ -47,7 +47,7 @@ pub fn make_sole_member(
     changes.len()
 }
 
-/// First makes this member a voter, then removes the others: the cluster always has a voter.
+/// Builds changes that make this member a voter before removing its peers, so that the cluster always has a voter.
 fn changes(config: &Config, members: &Members) -> Vec<ConfChange> {
     let me = &config.me;
     let described = |member: Member, is_promote| {

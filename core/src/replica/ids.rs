@@ -1,8 +1,8 @@
-//! Ids that no other member, and no earlier process of this one, has used.
+//! Generates IDs that are unique across members and restarts.
 use crate::{MemberId, Rng};
 
-/// etcd's form of a request id: the low 16 bits of the member's id on top, and below them 48 bits that begin at a
-/// random place and count up.
+/// Generates IDs in etcd's request ID format: the low 16 bits of the member ID, followed by a 48-bit counter with a
+/// random start.
 #[derive(Clone, Debug)]
 pub struct Ids {
     owner: u64,
@@ -13,7 +13,7 @@ const BELOW: u64 = (1 << 48) - 1;
 
 impl Ids {
     pub fn new(me: MemberId, rng: &mut Rng) -> Ids {
-        // The lowest byte begins at zero, as etcd's does.
+        // The counter's lowest byte starts at zero, as in etcd.
         Ids { owner: me.0 << 48, next: rng.u64() & BELOW & !0xff }
     }
 

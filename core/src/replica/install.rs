@@ -1,8 +1,8 @@
-//! Taking over a leader's snapshot, when this member needs entries that the leader's log no longer has.
+//! Installs a leader's snapshot, when this member needs entries that the leader has compacted.
 //!
-//! A snapshot arrives as a draft: a file that is not a checkpoint yet. Raft decides whether it is needed. The driver
-//! then reads it and makes it a durable checkpoint; Raft replaces the log by it; the log's next write says so. Only
-//! then does the state follow, so that this member never shows a state that its disk would not bring back.
+//! A snapshot arrives in a temporary file (a "draft"). If Raft needs it, the driver loads it and makes it a durable
+//! checkpoint, Raft resets the log, and the next WAL write records the reset. Only then is the state machine replaced,
+//! so that this member never serves a state that it could not recover from disk.
 use super::{Replica, storage::StorageVersion};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, SeededBug, Shipment,
@@ -14,13 +14,13 @@ use crate::{
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, SnapshotMetadata};
 
-/// The reason with which a member exits in place of being OOM-killed.
+/// The message with which a member exits when loading a snapshot would get it OOM-killed.
 pub const RESTART_FOR_SNAPSHOT: &str = "the leader's snapshot is saved, but does not fit into the memory limit beside the present state; start this member again, and it continues from the snapshot";
 
 #[derive(Clone, Debug, Default)]
 pub struct Install {
     phase: Phase,
-    /// Decisions about drafts, for the next settling.
+    /// Effects that stage or delete received snapshot files, emitted at the end of the turn.
     effects: Vec<Effect>,
 }
 
@@ -28,23 +28,23 @@ pub struct Install {
 enum Phase {
     #[default]
     Idle,
-    /// The driver reads the draft and makes it durable.
+    /// The driver is loading the received snapshot file and making it durable.
     Staging { draft: u64, from: MemberId, snapshot: Box<SnapshotMetadata> },
-    /// The snapshot has replaced the log in memory, and not on the disk yet.
+    /// The snapshot has replaced the in-memory log, but the WAL does not record that yet.
     Restoring(Box<Restored>),
-    /// Like `Restoring`, but only a restart can load the state.
+    /// The snapshot has replaced the log, but fits in memory only after a restart.
     Restarting,
 }
 
 impl Install {
-    /// The log was replaced, and the state has not followed yet.
+    /// Whether a snapshot has replaced the log but not yet the state machine.
     pub fn is_restoring(&self) -> bool {
         matches!(self.phase, Phase::Restoring(_) | Phase::Restarting)
     }
 }
 
 impl Replica {
-    /// A peer's snapshot has arrived completely, as this draft.
+    /// Handles a peer's snapshot that was fully received into the temporary file `draft`.
     pub(super) fn checkpoint_arrived(
         &mut self,
         now: Moment,
@@ -57,7 +57,7 @@ impl Replica {
         }
         self.raft.step(now, from, message);
         let offer = self.raft.take_offer();
-        // While one is installed, another is dropped: the leader sends it again if it is still needed.
+        // Drop a snapshot that arrives during another installation. The leader resends it if it is still needed.
         let is_free = matches!(self.install.phase, Phase::Idle);
         match offer.filter(|_| is_free) {
             Some(snapshot) => {
@@ -71,12 +71,13 @@ impl Replica {
         }
     }
 
-    /// The draft is a durable checkpoint now, or was unusable (`None`).
+    /// Handles a received snapshot that is now a durable checkpoint. `restored` is `None` if it was unusable.
     pub(super) fn checkpoint_staged(&mut self, now: Moment, draft: u64, restored: Option<Box<Restored>>) {
         self.stage(now, draft, restored.as_ref().map(|restored| restored.view.keyspace.revision()), restored);
     }
 
-    /// `revision`: that of a usable draft. `restored`: its state, if that fits into memory.
+    /// Resets Raft's log to the staged snapshot. `revision` is `None` if the snapshot is unusable, and `restored` is
+    /// `None` if its state was not loaded into memory.
     pub(super) fn stage(
         &mut self,
         now: Moment,
@@ -110,7 +111,7 @@ impl Replica {
         self.raft.snapshot_sent(to, index, shipment == Shipment::Complete);
     }
 
-    /// Replaces the state once the disk knows that the log was replaced.
+    /// Replaces the state machine with the leader's snapshot, once the log reset is durable in the WAL.
     pub(super) fn replace_state(&mut self, effects: &mut Effects) {
         self.install.effects.drain(..).for_each(|effect| effects.push(effect));
         let Some(index) = self.raft.take_restored() else { return };
@@ -133,7 +134,7 @@ impl Replica {
             self.applied = index;
         }
         self.applied_term = log_position.term;
-        // Watchers catch up from the view.
+        // Discard pending watch events: watchers catch up from the snapshot's view.
         self.changes.clear();
         (self.is_dirty, self.has_jumped) = (true, true);
         self.checkpoints.restored(index, bytes, self.persist.written());
@@ -143,7 +144,7 @@ impl Replica {
         if self.state.members.is_removed(self.config.me.id) {
             self.expelled(None);
         }
-        // The entries that were skipped may have dropped any token.
+        // Invalidate all auth tokens: the entries that the snapshot skips may have revoked any of them.
         if !self.config.bugs.has(SeededBug::TokensSurviveSnapshot) {
             effects.push(Effect::Tokens(TokenChange::AllDropped));
         }

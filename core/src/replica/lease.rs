@@ -1,8 +1,8 @@
-//! Lease renewal, TimeToLive and expiry, which are the leader's: [`Replica::expire_leases`] proposes to revoke
+//! Lease renewal, TimeToLive and expiry, all handled by the leader. [`Replica::expire_leases`] proposes to revoke
 //! expired leases.
 //!
-//! A leader counts only after it has applied an entry of its own term, and answers only after a quorum confirmed that
-//! it still leads: else two members could promise two different things.
+//! A leader tracks expiry only after applying an entry of its own term, and responds only after a quorum has confirmed
+//! its leadership. Otherwise two members could promise conflicting deadlines.
 use super::{Replica, proposals::Waiter, reads::Reader};
 use crate::{
     ClientError, Moment, Note, Reply, SeededBug, Ticket,
@@ -15,7 +15,7 @@ use detcd_proto::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 
-/// A renewal that found its lease expired: the answer depends on whether the revocation is applied.
+/// A renewal of an expired lease. Its response waits for the outcome of the revocation.
 #[derive(Clone, Debug)]
 pub struct Parked {
     ticket: Ticket,
@@ -35,7 +35,7 @@ impl Replica {
         self.read(now, reader);
     }
 
-    /// This member has applied an entry of the term that it leads: it starts to count down the leases.
+    /// Starts the lease expiry timers. Called once the leader has applied an entry of its own term.
     pub(super) fn promote_leases(&mut self, now: Moment) {
         let resets_ttl = self.config.bugs.has(SeededBug::TtlResetOnLeaderChange);
         let left = |(id, lease): (&i64, &Lease)| (*id, if resets_ttl { lease.ttl } else { lease.ttl_left() });
@@ -45,7 +45,7 @@ impl Replica {
         self.deadlines = Some(Deadlines::promote(limits, now, leases, extra, every, bugs));
     }
 
-    /// Another member may lead and count now.
+    /// Stops the lease expiry timers and fails parked renewals, because another member may be the leader now.
     pub(super) fn demote_leases(&mut self) {
         if self.config.bugs.has(SeededBug::OldLeaderRevokes) {
             return;
@@ -59,7 +59,7 @@ impl Replica {
     pub(super) fn lease_granted(&mut self, now: Moment, id: i64) {
         if let (Some(deadlines), Some(lease)) = (&mut self.deadlines, self.state.leases.get(id)) {
             deadlines.grant(now, id, lease.ttl);
-            // A faster follower may have answered the grant, and its first renewal may wait here.
+            // A faster follower may already have acknowledged the grant, so the lease's first renewal may be waiting.
             self.reads.screen_again();
         }
     }
@@ -74,9 +74,9 @@ impl Replica {
         }
     }
 
-    /// Answers confirmed renewals while the entries up to their read index are still being applied, which can take longer
-    /// than a lease lives. The result is the one that they would get afterwards: only a revocation among those entries
-    /// changes it. Lease checkpoints among them are this leader's own, and `renew` knows of these.
+    /// Responds to quorum-confirmed renewals before their read index is applied, which can take longer than a lease's
+    /// TTL. This is safe because only a revocation among the unapplied entries could change the result. Unapplied lease
+    /// checkpoints come from this leader, and `renew` accounts for them.
     pub(super) fn renew_ahead_of_apply(&mut self, now: Moment) {
         let Some(index) = self.reads.unscreened_index() else { return };
         if self.deadlines.is_none() || self.config.bugs.has(SeededBug::RenewalWaitsForApply) {
@@ -84,7 +84,7 @@ impl Replica {
         }
         let mut revoked = BTreeSet::new();
         for index in self.applied + 1..=index {
-            // The log may have dropped the entry that is being applied.
+            // The partly applied entry may already be evicted from the log.
             let paused = self.paused_entry.as_ref().filter(|paused| paused.index == index);
             let Some(entry) = paused.or_else(|| self.raft.entry(index)) else { return };
             revoked.extend(entry.data.as_deref().and_then(revoked_lease));
@@ -92,7 +92,7 @@ impl Replica {
         if self.config.bugs.has(SeededBug::RenewalOvertakesRevocation) {
             revoked.clear();
         }
-        // A lease that does not exist may be granted by one of the entries.
+        // Renewals of unknown leases keep waiting: an unapplied entry may grant the lease.
         let leases = &self.state.leases;
         for (ticket, lease) in
             self.reads.take_renewals(|lease| leases.exists(lease) && !revoked.contains(&lease))
@@ -101,7 +101,8 @@ impl Replica {
         }
     }
 
-    /// Called when a quorum has confirmed this leader, and the lease is at least as new as that.
+    /// Renews a lease. A quorum must have confirmed this leader, and the lease's state must be current at that read
+    /// index.
     pub(super) fn renew(&mut self, now: Moment, ticket: Ticket, id: i64) {
         let Some(deadlines) = &mut self.deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
@@ -124,7 +125,8 @@ impl Replica {
         self.reply_keep_alive(ticket, id, ttl);
     }
 
-    /// A new leader would count down from the noted time: it has to be cleared before the renewal is promised.
+    /// Proposes to clear the lease's checkpointed TTL before a renewal is acked. A new leader would otherwise resume
+    /// from it.
     fn forget_checkpoint(&mut self, now: Moment, ticket: Ticket, lease: i64) {
         let checkpoint = LeaseCheckpoint { id: lease, remaining_ttl: 0 };
         if let Err(error) = self.propose_checkpoints(now, Waiter::Renewal { ticket, lease }, vec![checkpoint])
@@ -133,7 +135,7 @@ impl Replica {
         }
     }
 
-    /// Proposes to note the remaining time of long leases; failed proposals are made again later.
+    /// Proposes to checkpoint the remaining TTL of long leases. Failed proposals are retried later.
     pub(super) fn checkpoint_leases(&mut self, now: Moment) {
         let Some(deadlines) = &mut self.deadlines else { return };
         let mut checkpoints = deadlines.checkpoints(now);
@@ -141,7 +143,7 @@ impl Replica {
             self.state.leases.get(checkpoint.id).is_some_and(|lease| checkpoint.remaining_ttl < lease.ttl)
         });
         if !checkpoints.is_empty() {
-            // Fails during a leadership transfer; the next round is as good.
+            // The proposal fails during a leadership transfer, which is harmless: a later lease checkpoint replaces it.
             self.propose_checkpoints(now, Waiter::Checkpoint, checkpoints).ok();
         }
     }
@@ -201,8 +203,8 @@ impl Replica {
         self.deadlines.as_ref().and_then(Deadlines::next)
     }
 
-    /// Proposes to revoke expired leases; what fails is proposed again. Never by way of another leader, whose
-    /// deadlines may be later.
+    /// Proposes to revoke expired leases; failures are retried. A revocation is never forwarded to another leader,
+    /// whose deadlines may be later.
     pub(super) fn expire_leases(&mut self, now: Moment) {
         if !self.raft.is_leader() && !self.config.bugs.has(SeededBug::OldLeaderRevokes) {
             return;
@@ -220,8 +222,8 @@ impl Replica {
         }
     }
 
-    /// The revocation of an expired lease was refused: by a leader that takes no proposals, or when it was applied, since
-    /// authentication began meanwhile.
+    /// Handles the failed revocation of an expired lease: the leader dropped the proposal, or apply rejected it because
+    /// authentication was enabled in the meantime.
     pub(super) fn lease_not_revoked(&mut self, now: Moment, lease: i64, error: ClientError) {
         if let Some(deadlines) = &mut self.deadlines
             && self.state.leases.exists(lease)

@@ -1,7 +1,7 @@
-//! Membership changes before they are in the log: what is checked first (`--strict-reconfig-check`), and how they are
-//! proposed. Also learners that are promoted automatically, and a member that was removed.
+//! Validates (`--strict-reconfig-check`) and proposes membership changes. Also promotes learners automatically and
+//! handles this member's own removal.
 //!
-//! Raft applies a change in `raft::conf_change`, the replicated state in `state::members`.
+//! Committed changes are applied to Raft in `raft::conf_change`, and to the replicated state in `state::members`.
 use super::{Replica, changes::Changes};
 use crate::{
     ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, SeededBug, Span, Ticket,
@@ -14,20 +14,20 @@ use detcd_proto::{
     raftpb::{ConfChange, ConfChangeType, EntryType},
 };
 
-/// A peer counts as connected after this time.
+/// How long a peer must have been connected to count as healthy in reconfiguration checks.
 const HEALTHY_AFTER: Span = Span::secs(5);
 
-/// Membership changes, as far as they are not in the replicated state.
+/// The local, unreplicated state of membership changes.
 #[derive(Clone, Debug, Default)]
 pub struct Reconfig {
     pub changes: Changes,
     /// When to look again for learners to promote.
     promote_due: Moment,
-    /// This member was removed; the inner value is the peer that said so, if the log has not yet.
+    /// Set once this member was removed. Holds the peer that reported the removal, or `None` if it came from the log.
     removed: Option<Option<MemberId>>,
-    /// `Effect::Expelled` was emitted.
+    /// Whether the driver was notified of this member's removal, with `Effect::Expelled`.
     is_told: bool,
-    /// The peers that said that this member was removed. None once `Effect::Released` was emitted.
+    /// The peers that reported this member's removal. `None` once `Effect::Released` was emitted.
     told_by: Option<Vec<MemberId>>,
 }
 
@@ -55,7 +55,7 @@ impl Replica {
         }
     }
 
-    /// Checks a change and returns it in the form that the log has it in.
+    /// Validates a membership change and converts it to the `ConfChange` for the log.
     fn checked_change(&self, now: Moment, change: MemberChange) -> Result<ConfChange, ClientError> {
         use ConfChangeType::{
             ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode, ConfChangeUpdateNode,
@@ -148,7 +148,7 @@ impl Replica {
         if others().filter(is_started).count() < quorum(others().count()) {
             return Err(ClientError::MemberNotEnoughStarted);
         }
-        // A member that is down is part of no quorum.
+        // Removing a member that is already down cannot break the active quorum.
         let is_up = id == self.config.me.id || self.linked.contains_key(&id);
         let leaving = usize::from(!self.config.bugs.has(SeededBug::RemovalCountsVictim));
         if is_up
@@ -159,7 +159,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Only a leader knows a learner's progress. Nine tenths of the leader's own log are enough, as in etcd.
+    /// Checks that a learner has caught up to 90% of the leader's log, as in etcd. Only the leader knows its progress.
     fn may_promote(&self, id: MemberId) -> Result<(), ClientError> {
         if !self.raft.is_leader() {
             return Err(ClientError::NotLeader);
@@ -187,7 +187,7 @@ impl Replica {
         self.state.members.iter().filter(|member| !member.is_learner)
     }
 
-    /// The number of voters that have been connected for a while, this member included.
+    /// The number of voters connected for longer than `HEALTHY_CONNECTION_AGE`, including this member.
     fn connected(&self, now: Moment) -> usize {
         let stands = |id: MemberId| self.linked.get(&id).is_some_and(|since| *since + HEALTHY_AFTER < now);
         self.voters().filter(|voter| voter.id == self.config.me.id || stands(voter.id)).count()
@@ -195,7 +195,7 @@ impl Replica {
 
     // ---- automatic promotion of learners
 
-    /// Started learners, if this member is to promote them.
+    /// The learners that have started. Empty unless this member is the leader and automatic promotion is enabled.
     fn promotable_learners(&self) -> impl Iterator<Item = &Member> {
         let wanted = self.config.promote_learners && self.raft.is_leader();
         self.state.members.iter().filter(move |member| wanted && member.is_learner && is_started(member))
@@ -217,17 +217,17 @@ impl Replica {
         if let Some(id) = ready
             && let Ok(change) = self.checked_change(now, MemberChange::Promote(id))
         {
-            // A change that fails is due again soon.
+            // A failed promotion is retried after an election timeout.
             self.propose_change(None, change).ok();
         }
     }
 
-    // ---- a removed member
+    // ---- removal of this member from the cluster
 
     pub(super) fn expelled(&mut self, by: Option<MemberId>) {
         self.reconfig.removed.get_or_insert(by);
         if by.is_some() {
-            // A member that still names a leader does not end, and a learner would name its last one for ever.
+            // A removed member does not exit while it knows a leader, and a learner would never time its leader out.
             self.raft.doubt_leader();
         }
         if let (Some(by), Some(told_by)) = (by, &mut self.reconfig.told_by)
@@ -237,7 +237,8 @@ impl Replica {
         }
     }
 
-    /// A removed leader leads on until the others know, and then transfers the lead.
+    /// Notifies the driver that this member was removed. A removed leader first keeps leading until its peers know of
+    /// the removal, and then transfers leadership.
     pub(super) fn leave_if_expelled(&mut self, effects: &mut Effects) {
         let Some(by) = self.reconfig.removed.filter(|_| !self.raft.is_leader()) else { return };
         if !self.reconfig.is_told {
@@ -251,8 +252,8 @@ impl Replica {
         }
     }
 
-    /// Whether a quorum of the other voters has applied the removal. They can elect a leader without this member. A single
-    /// peer can be wrong: it may have left this cluster with `--force-new-cluster`.
+    /// Whether a quorum of the other voters has applied this member's removal, and so can elect a leader without it. A
+    /// single peer's report is not enough: that peer may have left with `--force-new-cluster`.
     fn is_known_as_removed(&self) -> bool {
         let Some(told_by) = &self.reconfig.told_by else { return false };
         let others = || self.voters().filter(|voter| voter.id != self.config.me.id);
@@ -268,7 +269,7 @@ impl Replica {
         }
     }
 
-    /// A membership change was applied.
+    /// Logs an applied membership change, and handles the removal of a peer or of this member.
     pub(super) fn announce_member_change(&mut self, change: &ConfChange, effects: &mut Effects) {
         let id = MemberId(change.node_id);
         if id.0 == 0 {

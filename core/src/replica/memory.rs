@@ -1,7 +1,7 @@
-//! Moves values from the heap to files.
+//! Moves values from the heap ("hot") to mmapped files ("cold").
 //!
-//! Values become cold with the checkpoint that holds them. Those written since then can be a third of the data, so they
-//! move to a spill file when the pacer says so.
+//! A value becomes cold when a checkpoint contains it. Values written since the last checkpoint can be a third of the
+//! data, so the pacer also has them moved to spill files.
 use super::Replica;
 use crate::{
     Effect, Effects, Moment,
@@ -9,30 +9,32 @@ use crate::{
 };
 use alloc::boxed::Box;
 
-/// The memory of a hot record beyond its size in a file, in bytes.
+/// The bytes that a record takes on the heap in addition to its size in a file.
 const HOT_OVERHEAD: u64 = 32;
-/// The pause after a failure, in election timeouts.
+/// The backoff after a failure to write a spill file, in election timeouts.
 const RETRY_TIMEOUTS: u64 = 5;
 
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    /// The size of the records that no file has, nor is about to get, in bytes.
+    /// The size in bytes of the records that exist only on the heap and are not being written to a file.
     pub hot: u64,
-    /// The size of the records since the last checkpoint was taken.
+    /// The size in bytes of the records written since the last checkpoint was taken.
     pub since_checkpoint: u64,
     pub spill: Spill,
-    /// Spill files since the last checkpoint was taken.
+    /// The number of spill files written since the last checkpoint was taken.
     pub spills: u32,
-    /// The size of the spill files that are in use, and the part of it that the checkpoint under way replaces.
+    /// The size of the spill files in use. The checkpoint in progress replaces `spilled_before_checkpoint` bytes of
+    /// them.
     pub spilled: u64,
     pub spilled_before: u64,
-    /// The process is close to its limit, whatever it uses the memory for.
+    /// Whether the process as a whole is close to its memory limit.
     pub is_tight: bool,
-    /// No spill file has succeeded since one failed.
+    /// Whether the most recent attempt to write a spill file failed.
     pub has_failed: bool,
-    /// False only in the replay of a recording before layout 6.
+    /// Whether the driver's governor handles memory pressure. False only when replaying a recording older than layout
+    /// 6.
     pub is_governed: bool,
-    /// Of the last [`Pressure`](crate::Pressure).
+    /// Whether the last [`Pressure`](crate::Pressure) input reported too little memory or disk space to clear NOSPACE.
     pub lacks_room: bool,
     pub log_bytes: Option<u64>,
 }
@@ -41,9 +43,9 @@ pub struct Memory {
 pub enum Spill {
     #[default]
     Idle,
-    /// The driver writes records of so many bytes. `is_outdated`: a leader's snapshot has replaced them.
+    /// The driver is spilling `bytes` of records. `is_outdated` is set if a leader's snapshot has replaced them since.
     Writing { bytes: u64, is_outdated: bool },
-    /// The last attempt failed.
+    /// The last spill failed. The next may start at `until`.
     Resting { until: Moment },
 }
 
@@ -52,7 +54,7 @@ impl Memory {
         (self.since_checkpoint, self.spills, self.spilled_before) = (0, 0, self.spilled);
     }
 
-    /// A leader's snapshot has replaced the state.
+    /// Resets the memory accounting after a leader's snapshot has replaced the state.
     pub fn restored(&mut self) {
         if let Spill::Writing { is_outdated, .. } = &mut self.spill {
             *is_outdated = true;
@@ -74,7 +76,7 @@ impl Replica {
         self.state.store.keyspace()
     }
 
-    /// Counts the writes of this turn.
+    /// Adds this turn's keyspace writes to the heap accounting, and returns their totals.
     pub(super) fn count_written(&mut self) -> Written {
         let mut written = self.state.store.take_written();
         written.bytes += HOT_OVERHEAD * written.records as u64;
@@ -84,7 +86,7 @@ impl Replica {
         written
     }
 
-    /// The newest checkpoint has these records.
+    /// Starts relocating values to the newest checkpoint's mmap, which holds the records in `cold`.
     pub(super) fn checkpoint_mapped(&mut self, bytes: u64, cold: ColdRecords) {
         if self.config.has_small_values_cold(bytes) {
             self.memory.hot = self.memory.hot.min(self.memory.since_checkpoint);
@@ -103,20 +105,21 @@ impl Replica {
         [Holder::Spill, Holder::Checkpoint].into_iter().find(|holder| self.state.store.is_relocating(*holder))
     }
 
-    /// Makes a slice of the records cold that a file has. The walk also passes the records that were just written.
+    /// Relocates the next batch of values to the mmapped file that holds them. The scan also advances past newly
+    /// written records.
     pub(super) fn continue_relocation(&mut self, visits: usize, written: Written, publishes: bool) {
         if let Some(holder) = self.relocating().filter(|_| visits > 0 || written.records > 0) {
             self.is_dirty |= self.state.store.relocate_step(holder, visits, written.records) || publishes;
         }
     }
 
-    /// The size of the hot records, if a spill file can begin.
+    /// The size in bytes of the heap-only records, or `None` while no spill can start.
     pub(super) fn spillable_bytes(&self) -> Option<u64> {
         let may = self.is_spill_idle() && !self.state.store.is_relocating(Holder::Spill) && !self.is_founding;
         may.then_some(self.memory.hot)
     }
 
-    /// Whether the hot values exceed their budget. Tight memory lowers it.
+    /// Whether the values on the heap exceed their budget, which shrinks to an eighth under memory pressure.
     pub(super) fn is_over_hot_budget(&self) -> bool {
         let share = if self.memory.is_tight { 8 } else { 1 };
         self.config.memory.is_some_and(|budget| self.memory.hot > budget.hot / share)
@@ -168,7 +171,7 @@ impl Replica {
         self.old_memory_tight(now);
     }
 
-    /// Whether the memory and the disk allow to clear an alarm.
+    /// Whether there is enough memory and disk space to clear a NOSPACE alarm.
     pub(super) fn has_room_to_grow(&self) -> bool {
         !self.memory.lacks_room && self.old_memory_has_room()
     }

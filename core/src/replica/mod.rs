@@ -1,24 +1,24 @@
 //! One member of the cluster as a state machine: [`Replica::turn`] takes inputs and appends effects.
 //!
-//! It connects Raft, the replicated state and the clients that wait, and decides little itself.
+//! The replica connects Raft, the replicated state and the waiting clients, and decides little itself.
 //!
 //! | to find | look at |
 //! |---|---|
 //! | the phases of a turn | `settle` |
 //! | proposing a request, and clients that wait for it | `propose`, `proposals` |
-//! | applying an entry, raising NOSPACE | `apply`; what it does to the state: `crate::state` |
+//! | applying an entry, raising NOSPACE | `apply`; its effect on the state: `crate::state` |
 //! | linearizable reads | `read_point`, `reads` |
 //! | lease expiry and renewal | `lease`: `expire_leases`, `renew`; the deadlines: `crate::lease` |
-//! | membership changes, learner promotion | `members`; taking effect: `raft::conf_change`, `state::members` |
+//! | membership changes, learner promotion | `members`; applying them: `raft::conf_change`, `state::members` |
 //! | quota warnings and clearing NOSPACE | `space`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
-//! | removing compacted records | `upkeep`; when and how much: `crate::pacer` |
+//! | removing compacted records | `upkeep`; scheduling: `crate::pacer` |
 //! | replaying recordings of earlier layouts | `old_pacer`, `old_alarms` |
-//! | moving values to files | `memory` |
-//! | lack of memory or disk space | `pressure`; the decisions: the driver's `governor` |
-//! | writing checkpoints and shortening the log | `checkpoints`, `persist` |
-//! | taking over a leader's snapshot | `install` |
-//! | starting, `--force-new-cluster` | `boot`, `force` |
+//! | moving values to mmapped files | `memory` |
+//! | memory and disk pressure | `pressure`; the decisions: the driver's `governor` |
+//! | writing checkpoints and purging the WAL | `checkpoints`, `persist` |
+//! | installing a leader's snapshot | `install` |
+//! | startup, `--force-new-cluster` | `boot`, `force` |
 //! | leadership transfer | `admin` |
 mod admin;
 mod apply;
@@ -89,7 +89,7 @@ pub struct Replica {
     space: Space,
     memory: Memory,
     compactor: Compactor,
-    /// The first entries of a new cluster are not durable yet; until then this member takes no part.
+    /// Whether the bootstrap entries are not durable yet. Until they are, this member does not participate in Raft.
     is_founding: bool,
 
     proposals: Proposals,
@@ -100,59 +100,60 @@ pub struct Replica {
 
     /// When the connection to each connected peer was made.
     linked: BTreeMap<MemberId, Moment>,
-    /// Until then, connections advance the first election. `None`: it was advanced, or never is.
+    /// Until this time, peer connections shorten the first election timeout. `None` if already shortened or disabled.
     first_election: Option<Moment>,
     applied: u64,
     applied_term: u64,
     /// The entry after `applied`, while it is partly applied.
     paused_entry: Option<Entry>,
-    /// The leader and its term when `notice_leader` last looked.
+    /// The leader and its term as of the last `detect_leader_change`.
     leader: Option<(MemberId, u64)>,
     /// When this member last became the leader.
     elected: Option<Moment>,
     publish: Publish,
     transfer: Option<admin::Transfer>,
     reconfig: members::Reconfig,
-    /// When leases expire; only while this member leads.
+    /// The expiry deadlines of the leases. `None` unless this member is the leader.
     deadlines: Option<Deadlines>,
-    /// Renewals of expired leases, until the revocation has ended.
+    /// Renewals of expired leases that wait for the revocation's outcome.
     parked: Vec<lease::Parked>,
-    /// Clients that wait for a physical compaction, with its bound.
+    /// Clients that wait for a physical compaction, each with its compaction revision and prepared response.
     compactions: Vec<(i64, Ticket, Outcome)>,
-    /// The background work of this turn.
+    /// How much background work the pacer has assigned to this turn.
     pace: Pace,
-    /// The writes of the last turn.
+    /// The amount of data written to the keyspace in the last turn.
     written: Written,
-    /// Only in the replay of a recording of layouts 1 to 4, whose inputs have no [`Pace`].
+    /// The legacy scheduler of background work. Set only when replaying a recording of layouts 1 to 4, which lacks
+    /// [`Pace`] inputs.
     old_pacer: Option<Box<OldPacer>>,
 
-    /// The disk has no space for the log.
+    /// Whether a WAL write is blocked by a full disk.
     is_disk_full: bool,
 
-    /// Changes, replies and notes of this turn.
+    /// The keyspace changes of this turn. Like `replies` and `notes`, they are emitted when the turn finishes.
     changes: Vec<Change>,
     replies: Vec<(Ticket, Outcome)>,
     notes: Vec<Note>,
-    /// The entries that were applied in this turn, if something reads them.
+    /// The entries applied in this turn. `None` unless [`Replica::enable_entry_feed`] was called.
     feed: Option<Vec<Entry>>,
     update: Option<Arc<StateUpdate>>,
-    /// Only for seeded bugs: the update before the last.
+    /// The state update preceding `last_update`. Kept only for seeded bugs.
     previous_update: Option<Arc<StateUpdate>>,
-    /// The next state update differs from the last.
+    /// Whether the state has changed since the last published update.
     is_dirty: bool,
-    /// Between the last state update and the next, the state was replaced.
+    /// Whether a snapshot has replaced the state since the last published update.
     has_jumped: bool,
-    /// More is committed than could be applied in one turn.
+    /// Whether committed entries remain that did not fit into the last turn's apply budget.
     is_behind: bool,
-    /// An entry cannot be applied: none behind it is applied, and the member ends.
+    /// Set when an entry cannot be applied. No later entry is applied, and the member exits.
     is_halted: bool,
-    /// The log is being replayed at boot: its events were announced before this start.
+    /// Whether the WAL is being replayed at startup. Its events were already reported before the restart.
     is_replaying: bool,
 }
 
 impl Replica {
-    /// Takes inputs, fires the timers that are due, and appends effects. Returns when to call again if no input comes
-    /// before.
+    /// Processes `inputs`, fires due timers, and appends to `effects`. Returns when to call again if no input arrives
+    /// first.
     pub fn turn(
         &mut self,
         now: Moment,
@@ -182,7 +183,8 @@ impl Replica {
             Input::Leases { ticket } => self.reply_leases(ticket),
             Input::Admin { ticket, order } => self.handle_order(now, ticket, order),
             Input::Receive { from, message } => {
-                // A member whose first entries are not durable neither answers nor promises anything.
+                // Until its bootstrap entries are durable, a member ignores Raft messages, so it neither votes nor
+                // acks.
                 let is_snapshot = message.r#type == i32::from(MessageType::MsgSnap);
                 if is_snapshot {
                     let reason = "it sends a snapshot without its data";
@@ -193,7 +195,7 @@ impl Replica {
             }
             Input::Linked { peer } => {
                 self.linked.entry(peer).or_insert(now);
-                // The first election is advanced once two peers are connected, as in etcd.
+                // The first election timeout is shortened once two peers are connected, as in etcd.
                 if self.linked.len() > 1
                     && let Some(until) = self.first_election.take()
                     && now <= until
@@ -245,8 +247,8 @@ impl Replica {
     }
 
     fn fire_timers(&mut self, now: Moment) {
-        // Requests time out even while the disk takes long to begin the log. They must do so in this turn, or the
-        // driver would call again at once and for ever.
+        // Expire requests even while the bootstrap WAL write is pending. Otherwise their deadline would stay in the
+        // past and the driver would spin.
         self.expire_proposals(now);
         self.expire_reads(now);
         self.expire_transfer(now);
@@ -280,8 +282,8 @@ impl Replica {
             wake_at(self.alarm_clear_due());
             wake_at(self.compactor.due());
             wake_at((self.is_behind || self.is_held_due()).then_some(now));
-            // Reads that came during the last round, and renewals that waited for an entry. The inputs of the next turn
-            // join them.
+            // Wake immediately to start a ReadIndex round for the reads and renewals still queued. Reads that arrive in
+            // the next turn share that round.
             let begins_round = self.reads.wants_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
             wake_at(begins_round.then_some(now));
             wake_at(self.old_pacer_due(now));
@@ -300,32 +302,32 @@ impl Replica {
         (next < Moment(u64::MAX)).then_some(next)
     }
 
-    /// A learner has no election timer. One that serves clients must still notice that it is cut off.
+    /// When a learner that serves reads gives up on a silent leader. It has no election timer to detect a partition.
     fn leader_doubt_due(&self) -> Option<Moment> {
         self.raft.leader_doubt_due().filter(|_| {
             self.config.learner_reads && !self.config.bugs.has(SeededBug::LearnerTrustsSilentLeader)
         })
     }
 
-    /// Every step of Raft is kept from now on, for a checker; see [`Replica::take_raft_steps`].
+    /// Enables tracing of Raft's state transitions for a checker; see [`Replica::take_raft_steps`].
     pub fn trace_raft(&mut self) {
         self.raft.trace_steps();
     }
 
-    /// The steps since the last call, in order.
+    /// Drains the Raft steps traced since the last call, in order.
     pub fn take_raft_steps(&mut self) -> Vec<Step> {
         self.raft.take_steps()
     }
 
-    /// State updates carry their entries from now on. Returns the applied entries that are still in memory, and the limits
-    /// under which this member adds learners.
+    /// Makes future state updates include their applied entries. Returns the applied entries that are still in memory,
+    /// and the learner limits under which this member applies membership changes.
     pub fn begin_feed(&mut self) -> (Vec<Entry>, Vec<LearnerLimit>) {
         self.feed = Some(Vec::new());
         let applied = self.raft.entries().take_while(|entry| entry.index <= self.applied);
         (applied.cloned().collect(), self.state.members.limits())
     }
 
-    /// Raft's state, for checkers and the feed.
+    /// Read access to Raft's state, for the simulator's checkers and the archiver.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -335,7 +337,7 @@ impl Replica {
         (self.applied, self.applied_term)
     }
 
-    /// Whether a turn could do nothing for a proposal before `Persisted` arrives: there is no peer to send it to.
+    /// Whether new proposals cannot progress until the WAL write in flight completes, as in a single-member cluster.
     pub fn proposals_await_wal(&self) -> bool {
         !self.persist.is_idle()
             && !self.is_disk_full
@@ -343,12 +345,12 @@ impl Replica {
             && self.state.members.iter().nth(1).is_none()
     }
 
-    /// Whether an entry is partly applied. Such a replica cannot be saved.
+    /// Whether an entry is partly applied. The replica cannot be serialized in that state.
     pub fn is_mid_entry(&self) -> bool {
         self.paused_entry.is_some()
     }
 
-    /// The state that this member shows to its clients now.
+    /// The state that is currently visible to this member's clients.
     pub fn update(&self) -> Arc<StateUpdate> {
         let raft_status = self.raft_status();
         match &self.update {
@@ -369,7 +371,7 @@ impl Replica {
         self.state.view()
     }
 
-    /// The counts up to the end of the last turn.
+    /// The metrics counters as of the end of the last turn.
     pub fn tally(&self) -> &Arc<Tally> {
         &self.state.tally
     }
@@ -395,12 +397,12 @@ impl Replica {
         self.replies.push((ticket, outcome));
     }
 
-    /// Whether no more requests may wait.
+    /// Whether the number of pending proposals and reads has reached its limit.
     fn is_full(&self) -> bool {
         self.proposals.len() + self.reads.len() >= self.config.limits.requests_waiting
     }
 
-    /// Requests that arrived at this moment or earlier have timed out.
+    /// The timeout cutoff: requests that arrived at or before the returned time have timed out.
     fn timed_out_since(&self, now: Moment) -> Option<Moment> {
         let timeout: Span = self.config.request_timeout();
         now.0.checked_sub(timeout.0).map(Moment)

@@ -1,4 +1,5 @@
-//! NOSPACE for lack of memory as in recordings of layouts 3 to 5, which have no [`Pressure`](crate::Pressure). Frozen.
+//! Legacy logic that raises NOSPACE on low memory, for replaying recordings of layouts 3 to 5, which have no
+//! [`Pressure`](crate::Pressure) inputs. Any change would break their replay.
 use super::Replica;
 use crate::{MemoryBudget, Moment, store::Written};
 

@@ -1,7 +1,7 @@
-//! The pacing of the versions that recorded in layouts 1 to 4. Frozen: any change breaks the replay of their recordings.
+//! Legacy scheduling of background work, for recordings of layouts 1 to 4. Any change would break their replay.
 //!
-//! Those versions decided in the middle of a turn what [`Pace`](crate::Pace) says today, and kept the state for it in the
-//! replica. Only a replica that was loaded from such a recording has an [`OldPacer`].
+//! These recordings have no [`Pace`](crate::Pace) inputs, so the replica makes the decisions during the turn and keeps
+//! the state for them. Only a replica loaded from such a recording has a [`LegacyPacer`].
 use super::{
     CheckpointBacklog, Replica,
     memory::{Memory, Spill},
@@ -14,20 +14,20 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct OldPacer {
-    /// When the next batch of a compaction may begin, and the visits that are left before that.
+    /// When the next compaction batch may start. Until then, `compaction_visits_left` more records may be visited.
     pub compaction_due: Moment,
     pub compaction_left: usize,
-    /// When the next slice is due, and until when clients count as writing.
+    /// When the next slice of background work is due, and until when clients count as actively writing.
     pub slices: (Moment, Moment),
     /// Since layout 4, a large checkpoint waits for the end of a burst of writes.
     pub awaits_bursts: bool,
     pub log_growth: Growth,
     hot_growth: Growth,
-    /// `Memory::hot` at the end of the last turn.
+    /// The value of `MemoryState::hot_bytes` at the end of the last turn.
     hot: u64,
 }
 
-/// The time of the next sample of an amount, and the last sample.
+/// Samples a counter to detect the end of a write burst. Holds the next sampling time and the last sampled value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth(Option<(Moment, u64)>);
 
@@ -46,7 +46,8 @@ impl Growth {
     }
 }
 
-/// The limits that a recording does not name. Layouts 1 to 4 left out those at their defaults, and applied entries whole.
+/// The default limits for a recording's layout version. Layouts 1 to 4 omit limits that have their default value, and
+/// never split an entry across turns.
 pub fn limits_of_layout(layout: u32) -> Limits {
     let limits = Limits {
         requests_waiting: 1 << 16,
@@ -75,13 +76,13 @@ pub fn limits_of_layout(layout: u32) -> Limits {
     }
 }
 
-/// Before layout 3, small values stayed on the heap, and large values moved at another pace.
+/// Whether the recording predates layout 3, so small values stay on the heap and large values relocate at another rate.
 fn is_before_layout_3(config: &Config) -> bool {
     config.cold_from_bytes.is_none()
 }
 
 impl OldPacer {
-    /// Reads `Memory` as layouts 3 and 4 have it.
+    /// Deserializes `MemoryState` in the format of recording layouts 3 and 4.
     pub fn load_memory(&mut self, from: &mut Reader<'_>) -> Result<Memory, Damaged> {
         let (hot, since_checkpoint) = (from.since(3)?, from.since(3)?);
         let (spill, spills) = (from.since(3)?, from.since(3)?);
@@ -96,7 +97,7 @@ impl Replica {
         if self.has_jumped {
             old.hot_growth = Growth::default();
         }
-        // Bytes that a checkpoint has taken from the hot records do not hide their growth.
+        // Lower the last sample by the bytes that a checkpoint moved off the heap, so that they do not mask growth.
         if let Some((_, sample)) = &mut old.hot_growth.0 {
             *sample = sample.saturating_sub(old.hot.saturating_sub(self.memory.hot - written.bytes));
         }
@@ -150,7 +151,7 @@ impl Replica {
         );
     }
 
-    /// The length of a relocation, where it differs from today's.
+    /// The number of records that a relocation visits in recordings older than layout 3. Otherwise `None`.
     pub(super) fn old_relocation_visits(&self, cold: &ColdRecords) -> Option<usize> {
         (self.old_pacer.is_some() && is_before_layout_3(&self.config)).then(|| cold.len())
     }
@@ -178,7 +179,7 @@ impl Replica {
         old.hot_growth.has_slowed(now, is_worth.then_some(hot), &self.config) || self.is_over_hot_budget()
     }
 
-    /// Ends a turn, and returns when the old pacer wants the next.
+    /// Updates the legacy pacer at the end of a turn, and returns when it next needs to run.
     pub(super) fn old_pacer_due(&mut self, now: Moment) -> Option<Moment> {
         self.old_pacer.as_ref()?;
         let is_relocating = self.relocating().is_some();

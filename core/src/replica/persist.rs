@@ -1,4 +1,4 @@
-//! The writes to the log: one at a time, with everything that came up meanwhile in the next.
+//! Group commit for the WAL: one write is in flight at a time, and everything that arrives meanwhile forms the next.
 use crate::{Effect, Effects, saved, wal};
 use detcd_proto::{
     raftpb::{self, SnapshotMetadata},
@@ -8,16 +8,16 @@ use detcd_proto::{
 #[derive(Clone, Debug)]
 pub struct Persist {
     pub log: wal::Writer,
-    /// The write under way, and its purpose.
+    /// The sequence number and purpose of the WAL write in flight.
     in_flight: Option<(u64, Purpose)>,
     writes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The first entries of a new cluster: before they are durable, this member takes no part.
+    /// The bootstrap entries of a new cluster. This member does not participate in Raft until they are durable.
     Founding,
-    /// Raft's write of this number and the mark of a checkpoint, each if there is one.
+    /// A regular WAL write. It may carry a Raft write, identified by its sequence number, and a checkpoint's record.
     Running { raft: Option<u64>, mark: bool },
 }
 
@@ -30,17 +30,17 @@ impl Persist {
         self.in_flight.is_none()
     }
 
-    /// An entry that adds a learner was applied under this limit.
+    /// Records in the WAL the learner limit that was in force when a learner was added.
     pub fn applied_with(&mut self, limit: wal::LearnerLimit) {
         self.log.set_learner_limit(limit);
     }
 
-    /// There is something to write beside Raft's entries.
+    /// Whether a learner limit still has to be written to the WAL, even if Raft has nothing to write.
     pub fn owes(&self) -> bool {
         self.log.has_unsaved_limit()
     }
 
-    /// The next write begins with a checkpoint that replaces the log.
+    /// Starts the next WAL write with the record of a snapshot that replaces the log.
     pub fn restore(&mut self, SnapshotMetadata { conf_state, index, term }: SnapshotMetadata) {
         self.log.restore(&walpb::Snapshot { index, term, conf_state: Some(conf_state) });
     }
@@ -64,7 +64,7 @@ impl Persist {
         effects.push(Effect::Persist { segment, upto: self.writes, bytes });
     }
 
-    /// Bytes written to the log since this start.
+    /// Bytes written to the WAL since this process started.
     pub fn written(&self) -> u64 {
         self.log.written()
     }
@@ -75,7 +75,8 @@ impl Persist {
         purpose
     }
 
-    /// Saves the end of the log. Its checksums say something about clients' values, which may be hidden.
+    /// Serializes the WAL writer's state. If values are redacted, omits the checksums, which leak information about
+    /// them.
     pub fn save_log(&self, to: &mut saved::Writer<'_>) {
         if to.has_real_values() {
             saved::Saved::save(&self.log, to);
@@ -85,7 +86,7 @@ impl Persist {
     }
 }
 
-// `Saved` stays out of scope here: its `save` would hide that of the log.
+// `Saved` is not imported, because its `save` would shadow `wal::Writer::save`.
 impl saved::Saved for Persist {
     fn save(&self, to: &mut saved::Writer<'_>) {
         let Persist { log: _, in_flight, writes } = self;

@@ -1,4 +1,4 @@
-//! The facts from which the driver's governor decides, and the execution of its decisions.
+//! Reports memory and disk demand to the driver's resource governor, and carries out the governor's decisions.
 use super::{Replica, memory::Spill};
 use crate::{
     Moment, Pressure,
@@ -7,7 +7,7 @@ use crate::{
 };
 use detcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
-/// A lease in an image.
+/// The size of one lease in a checkpoint's bbolt file, in bytes.
 const LEASE_ROW: u64 = 48;
 
 /// A member's demand for memory and disk space after a turn. Sizes are in bytes.
@@ -15,11 +15,12 @@ const LEASE_ROW: u64 = 48;
 pub struct Demand {
     pub heap: Heap,
     pub disk: DiskDemand,
-    /// The only way to remove more is a new revision, and then another compaction.
+    /// Whether physical compaction has reached the current revision, so freeing more requires a new revision first.
     pub is_fully_compacted: bool,
-    /// See [`Keyspace::removed_head_bytes`](crate::store::Keyspace::removed_head_bytes).
+    /// The cumulative bytes of keys and record metadata removed by compactions. Only a checkpoint is certain to free
+    /// them.
     pub removed_heads: u64,
-    /// The puts since this start.
+    /// The number of puts applied since this process started.
     pub puts: u64,
     pub leases: usize,
     pub has_alarm: bool,
@@ -27,12 +28,12 @@ pub struct Demand {
     pub is_learner: bool,
     /// The index of the newest checkpoint; 0 if there is none.
     pub checkpoint: u64,
-    /// Values still move to the newest checkpoint.
+    /// Whether values are still being relocated to the newest checkpoint's mmap.
     pub is_relocating: bool,
     pub is_spilling: bool,
-    /// The last spill file failed, so values stay on the heap.
+    /// Whether writing the last spill file failed, so that values stay on the heap.
     pub cannot_spill: bool,
-    /// The WAL since this start, with the entries that wait for it.
+    /// Bytes written to the WAL since this process started, plus the entries queued for it.
     pub wal_bytes: u64,
 }
 
@@ -82,7 +83,7 @@ impl Replica {
             && self.transfer.is_none()
             && let Some(to) = self.raft.transfer_target(|voter| self.linked.contains_key(&voter))
         {
-            // The governor notices a failure by the role of this member.
+            // Ignore errors: the governor detects a failed transfer because this member is still the leader.
             self.raft.transfer(now, Some(to)).ok();
         }
         if pressure.drops_older {

@@ -1,4 +1,4 @@
-//! Proposed requests, and what waits for each to be applied.
+//! Tracks proposed requests until they are applied or time out.
 use crate::{
     Moment, Ticket,
     saved::{Damaged, Reader, Saved, Writer},
@@ -6,7 +6,7 @@ use crate::{
 use alloc::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
-/// The follow-up once the request was applied or has failed.
+/// The originator of a proposal, which is notified when the proposal is applied or fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     Client(Ticket),
@@ -14,15 +14,15 @@ pub enum Waiter {
     Publish,
     /// Raising or clearing a NOSPACE alarm.
     Alarm,
-    /// Automatic compaction.
+    /// A compaction proposed by the auto-compactor.
     Compaction,
     /// Revoking an expired lease.
     Expiry {
         lease: i64,
     },
-    /// Noting the remaining time of leases.
+    /// Checkpointing the remaining TTL of leases.
     Checkpoint,
-    /// A renewal that first has to clear the remaining time noted for the lease.
+    /// A lease renewal that must first clear the lease's checkpointed TTL.
     Renewal {
         ticket: Ticket,
         lease: i64,
@@ -33,20 +33,21 @@ pub enum Waiter {
 pub struct Waiting {
     pub waiter: Waiter,
     pub since: Moment,
-    /// The request still waits for a leader, so it is in no log.
+    /// Whether the request is still queued for lack of a leader, and so cannot be in any log.
     pub is_unsent: bool,
 }
 
-/// The waiting requests. All time out after the same span, so the order of arrival is that of the deadlines.
+/// The pending proposals. All have the same timeout, so they expire in arrival order.
 #[derive(Clone, Debug, Default)]
 pub struct Proposals {
     waiting: BTreeMap<u64, Waiting>,
     arrivals: VecDeque<(Moment, u64)>,
-    /// Requests that wait for a leader. A request is proposed only once: it may be in a log.
+    /// Requests queued until there is a leader. A proposed request is never retried, because it may already be in a
+    /// log.
     unsent: VecDeque<(u64, Bytes)>,
-    /// Large requests, not proposed yet, because the next write to the log is large already.
+    /// Large requests that are not proposed yet, because the next WAL write is already full.
     held: VecDeque<(u64, Bytes)>,
-    /// The size of all held requests.
+    /// The total size in bytes of the requests in `throttled`.
     held_bytes: u64,
 }
 
@@ -70,7 +71,7 @@ impl Proposals {
         self.unsent.push_back((id, data));
     }
 
-    /// The oldest queued request that is still waited for.
+    /// Dequeues the oldest unsent request that still has a waiter.
     pub fn next_unsent(&mut self) -> Option<(u64, Bytes)> {
         loop {
             let (id, data) = self.unsent.pop_front()?;
@@ -92,7 +93,7 @@ impl Proposals {
         }
     }
 
-    /// Queues a waiting request until the next write to the log has room.
+    /// Queues a large request until the next WAL write has room for it.
     pub fn hold(&mut self, id: u64, data: Bytes) {
         self.held_bytes += data.len() as u64;
         self.held.push_back((id, data));
@@ -102,7 +103,7 @@ impl Proposals {
         self.held_bytes
     }
 
-    /// The size of the oldest held request that is still waited for.
+    /// The size in bytes of the oldest throttled request that still has a waiter.
     pub fn next_held_bytes(&mut self) -> Option<usize> {
         loop {
             let (id, data) = self.held.front()?;
@@ -128,7 +129,7 @@ impl Proposals {
         self.waiting.remove(&id).map(|waiting| waiting.waiter)
     }
 
-    /// The arrival of the oldest request that still waits.
+    /// The arrival time of the oldest pending request.
     pub fn oldest(&mut self) -> Option<Moment> {
         while let Some((since, id)) = self.arrivals.front() {
             if self.waiting.contains_key(id) {
@@ -139,13 +140,13 @@ impl Proposals {
         None
     }
 
-    /// Removes one request that arrived at `limit` or earlier.
+    /// Removes and returns one request that arrived at or before `cutoff`.
     pub fn expired(&mut self, limit: Moment) -> Option<Waiting> {
         let id = self.next_expired(limit)?;
         self.waiting.remove(&id)
     }
 
-    /// For `SeededBug::TimedOutRequestStays`: a client's request that may be in a log goes on waiting for its entry.
+    /// For `SeededBug::TimedOutRequestStays`: like `pop_expired`, but a client's proposed request stays registered.
     pub fn expired_and_kept(&mut self, limit: Moment) -> Option<Waiting> {
         let id = self.next_expired(limit)?;
         match self.waiting.get(&id)? {
@@ -155,7 +156,7 @@ impl Proposals {
     }
 
     fn next_expired(&mut self, limit: Moment) -> Option<u64> {
-        // Mostly not even the first arrival has timed out, whether it still waits or not.
+        // Fast path: usually even the oldest arrival, resolved or not, has not timed out.
         if self.arrivals.front()?.0 > limit || self.oldest()? > limit {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Proposing requests, and the errors of clients whose request was not applied in time.
+//! Proposes requests to Raft, and chooses the error for a request that is not applied in time.
 use super::{Replica, proposals::Waiter};
 use crate::{ClientError, Moment, SeededBug, Ticket, auth::Principal};
 use alloc::boxed::Box;
@@ -9,7 +9,7 @@ use detcd_proto::{
     raftpb::EntryType,
 };
 
-/// Requests longer than this part of a write to the log wait until it has room for them.
+/// A request larger than `max_write_bytes / LARGE_REQUEST_DIVISOR` waits until a WAL write has room for it.
 const LARGE_PART: u64 = 64;
 
 impl Replica {
@@ -24,7 +24,7 @@ impl Replica {
             return self.reply(ticket, Err(ClientError::TooManyRequests));
         }
         if self.is_disk_full && self.raft.is_leader() {
-            // An error now is better than a request that waits for space and whose outcome stays unknown.
+            // Fail fast: a request that waited for disk space could time out with an unknown outcome.
             return self.reply(ticket, Err(ClientError::NoSpace));
         }
         if let Err(error) = self.propose(now, Waiter::Client(ticket), request) {
@@ -32,7 +32,7 @@ impl Replica {
         }
     }
 
-    /// For requests that the cluster makes itself, and that users may not be allowed to make.
+    /// The header for internal requests. With authentication enabled they run as root, since users may lack permission.
     pub(super) fn own_header(&self) -> Option<RequestHeader> {
         let auth = &self.state.auth;
         let Principal { name, revision } =
@@ -40,7 +40,7 @@ impl Replica {
         Some(RequestHeader { id: 0, username: name, auth_revision: revision })
     }
 
-    /// Returns the request's id. After an error the request is in no log, and `waiter` is not remembered.
+    /// Proposes a request and returns its ID. On error, the request is in no log and `waiter` is not registered.
     pub(super) fn propose(
         &mut self,
         now: Moment,
@@ -56,7 +56,7 @@ impl Replica {
         if self.config.bugs.has(SeededBug::GrantKeepaliveRace)
             && let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.deadlines)
         {
-            // The lease is counted before its grant is applied.
+            // Seeded bug: start the lease's timer before its grant is applied.
             deadlines.renew(now, grant.id, grant.ttl);
         }
         request.header.get_or_insert_with(RequestHeader::default).id = id;
@@ -65,7 +65,8 @@ impl Replica {
             return Err(ClientError::RequestTooLarge);
         }
         let data = Bytes::from(data);
-        // A decision of the leader's, such as to revoke a lease, must not wait: it would reach the next leader.
+        // Throttle only client requests. A delayed leader decision, such as a lease expiry, could reach the next
+        // leader.
         if matches!(waiter, Waiter::Client(_)) && self.must_hold(data.len()) {
             if self.proposals.held_bytes() + data.len() as u64 > self.config.max_uncommitted_bytes {
                 return Err(ClientError::ProposalDropped);
@@ -85,26 +86,27 @@ impl Replica {
         Ok(id)
     }
 
-    /// Whether a large request has to wait: without this, small ones would wait until the disk has all large ones that
-    /// arrived before them.
+    /// Whether a large request must wait for a later WAL write. This keeps large requests from causing head-of-line
+    /// blocking for small requests.
     fn must_hold(&mut self, bytes: usize) -> bool {
         let is_large = bytes as u64 > self.config.max_write_bytes / LARGE_PART;
         is_large && (self.proposals.next_held_bytes().is_some() || !self.has_room(bytes))
     }
 
-    /// Whether the next write to the log takes a large request. Other members' logs are their leader's concern.
+    /// Whether the next WAL write has room for `bytes` more. Always true on a non-leader, which only forwards
+    /// proposals.
     fn has_room(&self, bytes: usize) -> bool {
         let unwritten = self.raft.unwritten_bytes();
         !self.raft.is_leader() || unwritten == 0 || unwritten + bytes as u64 <= self.config.max_write_bytes
     }
 
-    /// Whether a held request can be proposed now.
+    /// Whether the oldest throttled request now fits into the next WAL write.
     pub(super) fn is_held_due(&mut self) -> bool {
         self.proposals.held_bytes() > 0
             && self.proposals.next_held_bytes().is_some_and(|bytes| self.has_room(bytes))
     }
 
-    /// Proposes the requests that waited for a leader or for room.
+    /// Proposes the requests that waited for a leader or for room in a WAL write.
     pub(super) fn propose_queued_requests(&mut self, now: Moment) {
         while let Some((id, data)) = self.proposals.next_unsent() {
             if !self.propose_again(now, id, &data) {
@@ -115,8 +117,8 @@ impl Replica {
         self.propose_held(now);
     }
 
-    /// Proposes the large requests for which the next write to the log has room. Every turn begins with it: while
-    /// small requests keep coming, that write is empty only then.
+    /// Proposes the throttled large requests that fit into the next WAL write. Runs at the start of every turn, the
+    /// only time when that write is empty under a steady stream of small requests.
     pub(super) fn propose_held(&mut self, now: Moment) {
         while self.is_held_due()
             && let Some((id, data)) = self.proposals.next_held()
@@ -130,7 +132,7 @@ impl Replica {
         }
     }
 
-    /// False if there is no leader.
+    /// Proposes a request taken from a queue. Returns false if there is no leader.
     fn propose_again(&mut self, now: Moment, id: u64, data: &Bytes) -> bool {
         match self.propose_to_raft(EntryType::EntryNormal, data.clone()) {
             Ok(()) => {}
@@ -157,14 +159,14 @@ impl Replica {
         while let Some(waiting) =
             if keeps { self.proposals.expired_and_kept(limit) } else { self.proposals.expired(limit) }
         {
-            // etcd's Raft takes no proposal without a leader, and the client gets the bare context error.
+            // Match etcd, where a proposal blocks without a leader and the client gets a plain deadline error.
             let error =
                 if waiting.is_unsent { ClientError::DeadlineExceeded } else { self.why_late(waiting.since) };
             self.fail_waiter(now, waiting.waiter, error);
         }
     }
 
-    /// A request was not applied here in time, or never will be.
+    /// Reports to `waiter` that its request has timed out or was dropped.
     fn fail_waiter(&mut self, now: Moment, waiter: Waiter, error: ClientError) {
         match waiter {
             Waiter::Client(ticket) | Waiter::Renewal { ticket, .. } => self.reply(ticket, Err(error)),
@@ -175,7 +177,7 @@ impl Replica {
         }
     }
 
-    /// Why a request that arrived at `since` was not answered, as etcd tells it.
+    /// Chooses etcd's timeout error, by likely cause, for a request that arrived at `since`.
     fn why_late(&self, since: Moment) -> ClientError {
         if let Some(elected) = self.elected
             && since < elected

@@ -1,5 +1,5 @@
-//! A member publishes its name and client URLs through the log, once after every start. Before that it does not
-//! serve.
+//! After every start, a member publishes its name and client URLs through the Raft log. It serves no clients until
+//! then.
 use super::{Replica, proposals::Waiter};
 use crate::Moment;
 use alloc::boxed::Box;
@@ -12,7 +12,7 @@ use detcd_proto::{
 pub enum Publish {
     Wanted,
     Proposed,
-    /// The last attempt failed; the next is due at this moment.
+    /// The last attempt to publish failed. Retry at the given time.
     Later(Moment),
     Done,
 }

@@ -4,7 +4,7 @@ use super::{Replica, reads::Reader};
 use crate::{ClientError, Moment, Reply, Span};
 use alloc::vec::Vec;
 
-/// A request without an answer is repeated after this time, as in etcd.
+/// A ReadIndex request without a response is retried after this time, as in etcd.
 pub const RETRY: Span = Span::millis(500);
 
 impl Replica {
@@ -24,7 +24,7 @@ impl Replica {
         }
     }
 
-    /// Repeats the round in flight: its request may have been lost, or there was no leader.
+    /// Retries the ReadIndex round in flight: its request may have been lost, or there was no leader.
     pub(super) fn retry_read_round(&mut self, now: Moment) {
         if self.reads.asked().is_some() {
             let ctx = self.read_ids.next();
@@ -46,7 +46,7 @@ impl Replica {
         }
     }
 
-    /// Answers the reads whose index is applied.
+    /// Responds to the reads whose read index has been applied.
     pub(super) fn reply_to_reads(&mut self, now: Moment) {
         let mut ready = Vec::new();
         self.reads.ready(self.applied, &mut ready);
@@ -61,7 +61,8 @@ impl Replica {
         }
     }
 
-    /// The leader has changed: the old one may never answer.
+    /// Fails the reads of the ReadIndex round in flight after a leader change, because the old leader may never
+    /// respond.
     pub(super) fn abandon_reads(&mut self) {
         let mut abandoned = Vec::new();
         self.reads.abandon(&mut abandoned);

@@ -1,14 +1,14 @@
-//! The reads that wait for a ReadIndex round, and then for their index to be applied.
+//! The reads that wait for a ReadIndex round, and then for their read index to be applied.
 //!
-//! One round is in flight at a time, and each request of it has a context of its own. The answer to any request of
-//! the round will do: all its reads had arrived before the first.
+//! One round is in flight at a time, and each retry uses a new context. A response to any of the round's requests
+//! confirms it, because all its reads arrived before the first request.
 use crate::{Moment, Ticket};
 use alloc::{collections::VecDeque, vec::Vec};
 
-/// The follow-up once the index is applied.
+/// The operation to complete once its read index is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// The driver answers from the latest state.
+    /// A linearizable read, which the driver then serves from the latest view.
     Point(Ticket),
     KeepAlive {
         ticket: Ticket,
@@ -48,13 +48,13 @@ struct Round {
 struct Confirmed {
     index: u64,
     readers: VecDeque<Waiting>,
-    /// The renewals that need not wait for `index` were taken out.
+    /// Whether `take_renewals` has already removed the lease renewals that need not wait for `index`.
     is_screened: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Reads {
-    /// The reads that wait for the next round.
+    /// The reads that wait for the next ReadIndex round.
     arrived: VecDeque<Waiting>,
     round: Option<Round>,
     /// The reads that wait for their index to be applied; ascending by index.
@@ -72,7 +72,7 @@ impl Reads {
         self.waiting += 1;
     }
 
-    /// Whether reads wait and no round is in flight.
+    /// Whether reads are queued and no ReadIndex round is in flight.
     pub fn wants_round(&self) -> bool {
         self.round.is_none() && !self.arrived.is_empty()
     }
@@ -83,7 +83,7 @@ impl Reads {
         self.round = Some(Round { contexts: alloc::vec![ctx], asked: now, readers });
     }
 
-    /// When the last request of the round in flight was made.
+    /// When the ReadIndex request in flight was last sent.
     pub fn asked(&self) -> Option<Moment> {
         self.round.as_ref().map(|round| round.asked)
     }
@@ -95,20 +95,20 @@ impl Reads {
         }
     }
 
-    /// A quorum confirmed the leader at this index. Answers to older rounds are ignored.
+    /// Assigns the read index `index` to the round in flight. Responses to older rounds are ignored.
     pub fn confirm(&mut self, ctx: u64, index: u64) {
         if let Some(round) = self.round.take_if(|round| round.contexts.contains(&ctx)) {
             self.confirmed.push_back(Confirmed { index, readers: round.readers, is_screened: false });
         }
     }
 
-    /// Removes the reads whose index is applied.
+    /// Moves the reads whose read index is at most `applied` to `out`.
     pub fn ready(&mut self, applied: u64, out: &mut Vec<Reader>) {
         if self.confirmed.is_empty() {
             return;
         }
         let before = out.len();
-        // A later round can have a lower index, after a late answer: look at all.
+        // Check every round: after a delayed response, a later round can have a lower read index.
         self.confirmed.retain_mut(|confirmed| {
             if confirmed.index <= applied {
                 out.extend(confirmed.readers.drain(..).map(|waiting| waiting.reader));
@@ -118,7 +118,7 @@ impl Reads {
         self.waiting -= out.len() - before;
     }
 
-    /// The highest index of the confirmed rounds that [`Reads::take_renewals`] has not seen.
+    /// The highest read index among the confirmed rounds that [`Reads::take_renewals`] has not scanned yet.
     pub fn unscreened_index(&self) -> Option<u64> {
         self.confirmed
             .iter()
@@ -127,8 +127,8 @@ impl Reads {
             .max()
     }
 
-    /// Removes the confirmed renewals whose lease is `unaffected`. Looks at each round once: there can be thousands of
-    /// turns before its index is applied.
+    /// Removes the quorum-confirmed renewals whose lease satisfies `unaffected`. Scans each round only once, because
+    /// thousands of turns can pass before its read index is applied.
     pub fn take_renewals(&mut self, unaffected: impl Fn(i64) -> bool) -> Vec<(Ticket, i64)> {
         let mut renewals = Vec::new();
         for confirmed in self.confirmed.iter_mut().filter(|confirmed| !confirmed.is_screened) {
@@ -151,7 +151,7 @@ impl Reads {
         self.confirmed.iter_mut().for_each(|confirmed| confirmed.is_screened = false);
     }
 
-    /// The leader that the round in flight went to leads no longer.
+    /// Cancels the ReadIndex round in flight after a leader change, and moves its reads to `out`.
     pub fn abandon(&mut self, out: &mut Vec<Reader>) {
         if let Some(round) = self.round.take() {
             self.waiting -= round.readers.len();
@@ -159,14 +159,14 @@ impl Reads {
         }
     }
 
-    /// For `SeededBug::ReadVsLeaderChange`: the round in flight takes in the reads that arrived since.
+    /// For `SeededBug::ReadVsLeaderChange`: wrongly adds newly arrived reads to the round in flight.
     pub fn join(&mut self) {
         if let Some(round) = &mut self.round {
             round.readers.append(&mut self.arrived);
         }
     }
 
-    /// The arrival of the oldest read that still waits.
+    /// The arrival time of the oldest pending read.
     pub fn oldest(&self) -> Option<Moment> {
         if self.waiting == 0 {
             return None;
@@ -176,7 +176,7 @@ impl Reads {
         confirmed.chain(round).chain(self.arrived.front()).map(|waiting| waiting.since).min()
     }
 
-    /// Removes the reads that arrived at `limit` or earlier.
+    /// Moves the reads that arrived at or before `cutoff` to `out`.
     pub fn expired(&mut self, limit: Moment, out: &mut Vec<Reader>) {
         if self.oldest().is_none_or(|oldest| oldest > limit) {
             return;

@@ -1,4 +1,4 @@
-//! See [`crate::saved`]: a member between two turns.
+//! Serializes a replica between two turns, for recordings; see [`crate::saved`].
 use super::{OldPacer, Replica, memory::Memory};
 use crate::{
     Pace, RaftStatus, Reply, StateUpdate, Ticket,
@@ -46,10 +46,10 @@ impl Saved for Replica {
             replies: _,
             notes: _,
             feed: _,
-            // No turn reads what the last turn left in these.
+            // Each turn overwrites these fields before reading them.
             pace: _,
             written: _,
-            // See `is_mid_entry`.
+            // A replica is never saved while an entry is partly applied; see `is_entry_partly_applied`.
             paused_entry: _,
             previous_update: _,
             update,
@@ -150,7 +150,7 @@ impl Saved for Replica {
             feed: None,
             update: None,
         };
-        // The next turn publishes if its status differs from the last one that was published.
+        // Restore the last published Raft status: the next turn compares with it to decide whether to publish.
         if let Some(raft_status) = from.after::<_, Option<RaftStatus>>(2..=4, &mut old.compaction_left)? {
             let now = StateUpdate::clone(&replica.update());
             replica.update = Some(Arc::new(StateUpdate { raft_status, ..now }));
@@ -166,7 +166,7 @@ impl Saved for Replica {
     }
 }
 
-/// Access for replays and for the tools that inspect them.
+/// Accessors for replaying and inspecting recordings.
 impl Replica {
     pub fn config(&self) -> &crate::Config {
         &self.config
@@ -181,13 +181,13 @@ impl Replica {
         self.raft.entries()
     }
 
-    /// `None` if it is not in memory.
+    /// The log entry at `index`, or `None` if it is not in memory.
     pub fn entry(&self, index: u64) -> Option<&Entry> {
         self.raft.entry(index)
     }
 
-    /// The end of the log on the disk. Checksums of values take more or fewer bytes, so a replay with stand-ins must be
-    /// told where it is.
+    /// Serializes the WAL's end position. Checksums have a variable encoded length, so a replay with redacted values
+    /// cannot compute the position itself.
     pub fn save_log_end(&self, to: &mut Writer<'_>) {
         self.persist.save_log(to);
     }

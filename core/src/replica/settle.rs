@@ -1,11 +1,11 @@
-//! The end of every turn, in phases: everything that the inputs led to leaves as few large effects.
+//! The phases that finish every turn. They batch the work caused by the turn's inputs into a few large effects.
 use super::{Replica, persist::Purpose};
 use crate::{Effect, Effects, MemberId, Moment, SeededBug, StateUpdate, raft::Write};
 use alloc::sync::Arc;
 
 impl Replica {
     pub(super) fn settle(&mut self, now: Moment, effects: &mut Effects) {
-        // A member takes no part before the first entries of its cluster are durable.
+        // A member does not participate in Raft until its bootstrap entries are durable.
         if !self.is_founding {
             self.propose_queued(now);
             self.raft.settle(now);
@@ -18,7 +18,7 @@ impl Replica {
         self.publish_and_reply(effects);
     }
 
-    /// Raft has everything that waited for a leader before it settles: one message per peer carries all of it.
+    /// Submits queued proposals and reads before Raft flushes, so that they are batched into one message per peer.
     fn propose_queued(&mut self, now: Moment) {
         self.notice_leader(now);
         self.propose_queued_requests(now);
@@ -26,15 +26,15 @@ impl Replica {
         self.start_read_round(now);
     }
 
-    /// The state follows the log: first a snapshot that has replaced the log, then the committed entries after it.
-    /// Returns whether entries are left for the next turn's slice.
+    /// Updates the state machine: installs a pending snapshot, then applies committed entries. Returns whether the
+    /// turn's apply budget ran out.
     fn apply_ready(&mut self, now: Moment, effects: &mut Effects) -> bool {
         self.replace_state(effects);
         self.apply_committed(now, effects)
     }
 
-    /// Reads are answered from a state that has all committed entries of this turn, and only for the leader that
-    /// confirmed them.
+    /// Responds to reads and runs background work. Runs after apply, so that reads see this turn's entries, and checks
+    /// for a leader change first, so that only the confirming leader's reads succeed.
     fn answer_ready(&mut self, now: Moment, is_sliced: bool) {
         self.notice_leader(now);
         self.notice_failed_transfer();
@@ -49,8 +49,8 @@ impl Replica {
         self.check_space(now);
     }
 
-    /// One write carries everything that is new, and it starts before the messages leave: followers and this member's disk
-    /// work at the same time. Old files go only once a marked checkpoint replaces them.
+    /// Starts one WAL write with all new entries before messages are sent, so that the local fsync overlaps with
+    /// replication. Old files are purged only once a checkpoint recorded in the WAL replaces them.
     fn persist(&mut self, now: Moment, effects: &mut Effects) {
         self.forget(effects);
         self.write(effects);
@@ -65,7 +65,7 @@ impl Replica {
         self.spill_if_due(now, effects);
     }
 
-    /// Raft releases a message only when the term and vote behind it are durable, so all may leave now.
+    /// Emits Raft's messages and notes. All messages are safe to send: Raft holds them until term and vote are durable.
     fn send(&mut self, effects: &mut Effects) {
         self.leave_if_expelled(effects);
         for message in self.raft.take_messages() {
@@ -84,7 +84,7 @@ impl Replica {
         }
     }
 
-    /// The new state comes before the replies: a client that was answered reads its own write.
+    /// Publishes the new state before replying, so that a client with a response can read its own write.
     fn publish_and_reply(&mut self, effects: &mut Effects) {
         self.publish_update(effects);
         for (ticket, outcome) in self.replies.drain(..) {
@@ -96,9 +96,9 @@ impl Replica {
         if !self.persist.is_idle() {
             return;
         }
-        // Nothing is written between a log that has begun anew and the mark that says so.
+        // While a snapshot is being installed, nothing may be written before the WAL record that resets the log.
         let mark = if self.install.is_restoring() { None } else { self.checkpoints.mark() };
-        // A mark counts only if the log says that its index is committed.
+        // A checkpoint's WAL record is valid only if the persisted commit index covers it.
         let write = if mark.is_some() { self.raft.take_write_of_commit() } else { self.raft.take_write() };
         let owes = self.persist.owes() && !self.install.is_restoring();
         if write.is_none() && mark.is_none() && !owes {
@@ -113,7 +113,7 @@ impl Replica {
         self.persist.start(purpose, &entries, hard_state.as_ref(), mark.as_ref(), effects);
     }
 
-    /// Reacts to a new leader. The same member in another term counts as new: there may have been another between.
+    /// Handles a leader change. The same leader in a new term counts as a change: another may have led in between.
     #[inline]
     pub(super) fn notice_leader(&mut self, now: Moment) {
         let leader = self.raft.leader().map(|leader| (leader, self.raft.term()));
@@ -148,7 +148,8 @@ impl Replica {
         let is_jump = core::mem::take(&mut self.has_jumped);
         let mut changes = core::mem::take(&mut self.changes);
         if is_jump {
-            // After a jump, watchers would see these changes without those before them.
+            // After a snapshot install, watchers would see these changes but miss the changes that the snapshot
+            // skipped.
             changes.clear();
         }
         let update = Arc::new(StateUpdate {

@@ -1,9 +1,9 @@
-//! Quota warnings, and clearing a NOSPACE alarm once there is room again (`--auto-disarm-nospace`).
+//! Quota warnings, and clearing a NOSPACE alarm once there is free space again (`--auto-disarm-nospace`).
 //!
-//! The quota itself is enforced in `crate::state`: an entry that exceeds it raises the alarm, and while one is active
-//! writes are rejected. Used space differs between members, because compaction removes records at its own pace, and
-//! so may the quota. So the member that an alarm is about proposes to clear it, and all members apply that at the
-//! same place in the log. For a member that is down its leader does.
+//! `crate::state` enforces the quota: an entry that exceeds it raises the alarm, which blocks writes. Members can
+//! differ in their quota and, because each compacts at its own pace, in their usage. The member named in an alarm
+//! therefore proposes to clear it, and all members apply that at the same log index. The leader proposes on behalf of a
+//! member that is down.
 use super::{Replica, proposals::Waiter};
 use crate::{MemberId, Moment, Note, SeededBug, quota};
 use alloc::{boxed::Box, vec::Vec};
@@ -13,21 +13,22 @@ use detcd_proto::etcdserverpb::{
 
 /// Used space that causes a warning, in percent of the quota.
 const WARNINGS: [i64; 3] = [80, 90, 95];
-/// A warning is repeated after the space has fallen this far below it, in percent.
+/// Hysteresis: a quota warning is re-armed once usage falls this many percentage points below its threshold.
 const FORGIVEN: i64 = 5;
-/// The time with room before an alarm is cleared, in election timeouts: operators see the alarm, and one that comes
-/// back at once does not fill the log.
+/// How long space must stay available before NOSPACE is cleared, in election timeouts. The delay lets operators see the
+/// alarm, and keeps a flapping alarm from filling the log.
 const CALM_TIMEOUTS: u64 = 5;
 
 #[derive(Clone, Debug)]
 pub struct Space {
-    /// How many of the warnings are in effect.
+    /// The number of quota warning thresholds that are currently crossed.
     warned: usize,
-    /// When there last was no room, an alarm was raised or cleared, or this member started or became the leader.
+    /// The start of the delay before NOSPACE is cleared. Reset when space is short, an alarm is raised or cleared, or
+    /// this member starts or becomes the leader.
     tight: Moment,
-    /// Whether this member led at the last check.
+    /// Whether this member was the leader at the last quota check.
     led: bool,
-    /// The used space at the last check, in bytes, and whether there was room.
+    /// The used bytes at the last quota check, and the cached result of `quota::has_room` for them.
     measured: Option<(u64, bool)>,
 }
 
@@ -50,7 +51,7 @@ impl Replica {
             }
         };
         let leads = self.raft.is_leader();
-        // A new leader has not heard the other members yet, and must not take them for dead.
+        // A new leader restarts the delay: it has not heard from its peers yet, and must not assume they are down.
         if !has_room || !self.has_room_to_grow() || leads && !self.space.led {
             self.space.tight = now;
         }
@@ -60,7 +61,7 @@ impl Replica {
         }
     }
 
-    /// Warns once for each part of the quota that is passed.
+    /// Warns once when usage crosses a threshold in `WARNING_PERCENTS`.
     fn warn_of_space(&mut self, used: u64) {
         let quota = self.config.quota_backend_bytes;
         let percent = quota::percent(used, quota);
@@ -92,7 +93,7 @@ impl Replica {
         may.then(|| self.space.tight + self.config.election_timeout.times(CALM_TIMEOUTS))
     }
 
-    /// NOSPACE alarms that this member may clear: its own, and as the leader those of silent members.
+    /// The NOSPACE alarms that this member may clear: its own and, as the leader, the alarms of inactive peers.
     fn own_alarms(&self) -> impl Iterator<Item = AlarmMember> {
         let leads = self.raft.is_leader() && !self.config.bugs.has(SeededBug::AlarmOfTheDead);
         let nospace = i32::from(AlarmType::Nospace);
@@ -103,7 +104,7 @@ impl Replica {
     }
 
     fn clear_alarms(&mut self, now: Moment) {
-        // If a proposal fails, the alarm is due again later.
+        // Restart the delay, so that a failed proposal is retried later.
         self.space.tight = now;
         let alarms: Vec<AlarmMember> = self.own_alarms().collect();
         for AlarmMember { member_id, alarm } in alarms {

@@ -1,36 +1,36 @@
-//! The lowest version of a server that can start on this member's data.
+//! Tracks the storage version: the lowest server version that can start on this member's data.
 use crate::{state::State, version::Version};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StorageVersion {
     /// The cluster's version.
     current: Option<Version>,
-    /// The highest cluster version in the newest checkpoint and in the log behind it.
+    /// The highest cluster version in the newest checkpoint and in the WAL after it.
     highest: Option<Version>,
     /// The highest cluster version since the last checkpoint was taken.
     highest_since: Option<Version>,
 }
 
 impl StorageVersion {
-    /// The versions of a state that was read from a checkpoint.
+    /// Initializes the storage version from a state that was loaded from a checkpoint.
     pub fn restored(state: &State) -> StorageVersion {
         let version = state.cluster_version.as_ref().and_then(|version| Version::parse(version));
         StorageVersion { current: version, highest: version, highest_since: version }
     }
 
-    /// An entry sets the cluster's version.
+    /// Records that an applied entry has set the cluster version.
     pub fn changed(&mut self, cluster_version: &str) {
         self.current = Version::parse(cluster_version);
         self.highest = self.highest.max(self.current);
         self.highest_since = self.highest_since.max(self.current);
     }
 
-    /// A checkpoint of the current state is taken.
+    /// Records that a checkpoint of the current state was started.
     pub fn taken(&mut self) {
         self.highest_since = self.current;
     }
 
-    /// The last checkpoint counts from now on.
+    /// Records that the latest checkpoint is now valid, so cluster versions before it no longer matter.
     pub fn marked(&mut self) {
         self.highest = self.highest_since;
     }

@@ -1,24 +1,25 @@
-//! Background work: removing what compactions have made unreadable, and moving values to files.
+//! Background work: removing compacted records, and relocating values to mmapped files.
 //!
-//! The replica does as much as the turn's [`Pace`](crate::Pace) says, and reports what is left as a [`Backlog`].
+//! The replica does as much as the turn's [`Pace`](crate::Pace) allows, and reports the remaining work as a
+//! [`Backlog`].
 use super::{CheckpointBacklog, Replica};
 use crate::{
     Moment,
     store::{Holder, Keyspace, Written},
 };
 
-/// The facts from which the pacer decides.
+/// The outstanding background work, from which the pacer schedules the next turn's share.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog<'a> {
     pub keyspace: &'a Keyspace,
-    /// The writes of the last turn.
+    /// The amount of data written to the keyspace in the last turn.
     pub written: Written,
     pub is_compacting: bool,
-    /// The file to which values are moving.
+    /// The kind of file, checkpoint or spill, to which values are being relocated.
     pub relocating: Option<Holder>,
-    /// `None` while no checkpoint can begin.
+    /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
     pub checkpoint: Option<CheckpointBacklog>,
-    /// The size of the records that no file has, in bytes. `None` while no spill file can begin.
+    /// The size in bytes of the records that exist only on the heap, or `None` while no spill can start.
     pub hot_bytes: Option<u64>,
     pub is_over_hot_budget: bool,
 }
@@ -49,8 +50,8 @@ impl Replica {
         self.reply_to_compactions();
     }
 
-    /// Removes a slice of the records that compactions have made unreadable. If a walk ends before `visits` are used, the
-    /// next walk gets at most `carried` of the rest.
+    /// Removes compacted records, visiting at most `visits` records. If a compaction pass finishes early, at most
+    /// `carry_over_max` of the unused budget goes to the next pass.
     pub(super) fn compact(&mut self, mut visits: usize, carried: usize) {
         let store = &mut self.state.store;
         if visits == 0 || !store.is_compacting() {
@@ -61,14 +62,15 @@ impl Replica {
             visits = store.compact_jointly(visits, self.config.limits.compactions_joined).min(carried);
         }
         let (is_done, removed) = (!store.is_compacting(), records - store.keyspace().records());
-        // Reads do not see what a slice removes. Publishing each slice would only make the next copy what it touches.
+        // Publish only when the compaction is done. Reads cannot see the removed records anyway, and each published
+        // view would force the next slice to copy the tree nodes that it modifies.
         self.is_dirty |= is_done;
         let tally = self.state.tally_mut();
         tally.compactions += u64::from(is_done);
         tally.compacted_records += removed as u64;
     }
 
-    /// Answers the clients that wait for a physical compaction, once a view can show it.
+    /// Responds to the clients that wait for a physical compaction, once its result is visible to reads.
     fn reply_to_compactions(&mut self) {
         if self.compactions.is_empty() {
             return;

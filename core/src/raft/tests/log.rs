@@ -11,7 +11,7 @@ fn conf_change(index: u64, term: u64) -> Entry {
     Entry { r#type: EntryType::EntryConfChange as i32, ..entry(index, term, 0) }
 }
 
-/// Entries `base.0 + 1..` with these terms.
+/// Builds a log with one entry per element of `terms`, starting at index `base.0 + 1`.
 fn log(base: (u64, u64), terms: &[u64]) -> Log {
     Log::new(base, terms.iter().zip(base.0 + 1..).map(|(term, index)| entry(index, *term, 10)).collect())
 }

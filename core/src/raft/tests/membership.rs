@@ -2,7 +2,7 @@ use crate::raft::membership::{Membership, leaves_joint};
 use alloc::{format, string::String, vec::Vec};
 use detcd_proto::raftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
-/// `v4` adds a voter, `l4` a learner, `r4` removes, `u4` updates.
+/// Parses a membership change: `v4` adds member 4 as a voter, `l4` as a learner, `r4` removes it, `u4` updates it.
 fn change(transition: ConfChangeTransition, words: &str) -> ConfChangeV2 {
     let changes = words.split_whitespace().map(|word| {
         let (kind, id) = word.split_at(1);
@@ -32,7 +32,7 @@ fn show(membership: &Membership) -> String {
 fn after(voters: &[u64], learners: &[u64], changes: &[ConfChangeV2]) -> Result<String, &'static str> {
     let state = ConfState { voters: voters.to_vec(), learners: learners.to_vec(), ..ConfState::default() };
     let membership = changes.iter().try_fold(Membership::of(&state), |now, change| now.changed(change))?;
-    // `ConfState` keeps everything, the joint half too.
+    // The membership must round-trip through `ConfState`, including the outgoing voters.
     assert_eq!(Membership::of(&membership.conf_state()), membership);
     Ok(show(&membership))
 }

@@ -26,7 +26,7 @@ fn scene(entries: u64) -> Scene {
 }
 
 impl Scene {
-    /// The appends that are due now: previous index, number of entries, commit.
+    /// Drains the appends that are due, each formatted as `<previous index>+<entry count> c<commit>`.
     fn sent(&mut self) -> String {
         let mut sent = Vec::new();
         while let Some(m) = self.peer.next_append(PEER, &self.log, self.commit, self.limits).unwrap() {
@@ -89,7 +89,7 @@ fn replication_runs_ahead_up_to_the_window() {
     assert_eq!(scene.sent(), "");
 }
 
-/// The appends sent after one acknowledgement has covered both that were in flight.
+/// Returns the appends that are sent after a single ack covers two in-flight appends.
 fn sent_behind_two_at_once(bugs: SeededBugs) -> String {
     let mut scene = scene(0);
     scene.limits.bugs = bugs;
@@ -165,7 +165,7 @@ fn a_member_that_rejects_an_acknowledged_index_is_probed_from_zero() {
     assert_eq!(scene.sent(), "9+0 c0");
     scene.peer.rejected(9, 4);
     assert_eq!((scene.peer.matched, scene.peer.acked, scene.peer.next), (0, 9, 5));
-    // Its late or repeated messages must not bring the whole window again, and so the same rejections.
+    // A delayed or duplicate ack must not resend the whole window, which would only be rejected again.
     scene.acknowledged(9);
     assert_eq!((scene.peer.matched, scene.sent()), (0, String::new()));
     scene.peer.answered_heartbeat(9, SeededBugs::NONE);
@@ -174,7 +174,7 @@ fn a_member_that_rejects_an_acknowledged_index_is_probed_from_zero() {
     assert_eq!((scene.peer.matched, scene.peer.mode), (6, Mode::Replicate));
 }
 
-/// A member that lacks entries up to 5, which the log no longer has.
+/// A fixture whose peer needs entries up to index 5, which the leader has compacted.
 fn behind() -> Scene {
     let mut scene = scene(0);
     scene.log = Log::new((5, 1), Vec::new());

@@ -6,12 +6,12 @@ fn membership(voters: &[u64], outgoing: &[u64]) -> Membership {
     Membership { voters: ids(voters), voters_outgoing: ids(outgoing), ..Membership::default() }
 }
 
-/// Member `i` has reached `values[i - 1]`.
+/// The highest value that a quorum has reached, given that member `i` has reached `values[i - 1]`.
 fn reached(voters: &[u64], outgoing: &[u64], values: &[u64]) -> u64 {
     membership(voters, outgoing).reached(|member| values[member.0 as usize - 1])
 }
 
-/// `y`, `n` or anything else for each member in turn.
+/// Tallies `votes`, one character per member: `y` grants, `n` rejects, anything else is no response.
 fn tally(voters: &[u64], outgoing: &[u64], votes: &str) -> VoteResult {
     let votes = votes.as_bytes();
     membership(voters, outgoing).tally(|member| match votes[member.0 as usize - 1] {
@@ -35,7 +35,7 @@ fn a_majority_has_reached_the_middle_value() {
 fn both_halves_must_have_reached_it() {
     assert_eq!(reached(&[1, 2, 3], &[3, 4, 5], &[9, 9, 9, 2, 1]), 2);
     assert_eq!(reached(&[1, 2, 3], &[3, 4, 5], &[1, 2, 3, 9, 9]), 2);
-    // A majority of the union alone is not enough.
+    // A majority of the union of incoming and outgoing voters is not a joint quorum.
     assert_eq!(reached(&[1], &[2, 3, 4], &[0, 9, 9, 9]), 0);
 }
 
