@@ -1,7 +1,7 @@
 //! The only source of randomness in a replica, seeded once at boot.
 //!
-//! How a range is sampled is fixed here and not taken from a library, whose method may change between versions and
-//! would change the meaning of every recorded seed.
+//! Range sampling is implemented here because a library's algorithm may change between versions, which would change the
+//! meaning of every recorded seed.
 use crate::time::Span;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};
@@ -21,7 +21,7 @@ impl Rng {
         (self.0.get_seed(), self.0.get_word_pos() as u64)
     }
 
-    /// Continues at a [`Rng::position`].
+    /// Resumes the generator at a saved [`Rng::position`].
     pub fn at(seed: [u8; 32], drawn: u64) -> Rng {
         let mut rng = ChaCha8Rng::from_seed(seed);
         rng.set_word_pos(u128::from(drawn));
@@ -32,13 +32,13 @@ impl Rng {
         self.0.next_u64()
     }
 
-    /// A number in `0..n`; 0 when `n` is 0. Multiply and shift: the bias is below n / 2^64.
+    /// A random number in `0..n`, or 0 if `n` is 0. Uses multiply-and-shift, whose bias is below n / 2^64.
     #[inline]
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.u64()) * u128::from(n)) >> 64) as u64
     }
 
-    /// A span in `low..low + width`.
+    /// A random duration in `low..low + width`.
     pub fn span(&mut self, low: Span, width: Span) -> Span {
         low + Span(self.below(width.0))
     }

@@ -1,7 +1,7 @@
-//! Seeded bugs: switches that bring a known bug back, so that the simulator can prove that it finds it.
+//! Seeded bugs: switches that reintroduce a known bug, to prove that the simulator finds it.
 //!
-//! The code asks [`SeededBugs::has`] at the place that the bug changes. Without the feature `seeded-bugs`, which no
-//! release turns on, `has` is constantly false and the compiler removes the branch.
+//! The code checks [`SeededBugs::has`] wherever the bug changes behaviour. Without the `seeded-bugs` feature, which no
+//! release enables, `has` is always false and the compiler removes the branch.
 
 macro_rules! bugs {
     ($($bug:ident = $name:literal, $number:literal, $seen_in:literal: $what:literal;)*) => {
@@ -14,22 +14,22 @@ macro_rules! bugs {
         impl SeededBug {
             pub const ALL: [SeededBug; [$($name),*].len()] = [$(SeededBug::$bug,)*];
 
-            /// The name on the command line.
+            /// The bug's name on the command line.
             pub const fn name(self) -> &'static str {
                 [$($name),*][self as usize]
             }
 
-            /// The number in `etcdsim`'s list, or `own` for a bug that no other system is known to have had.
+            /// The bug's number in `etcdsim`'s list, or `own` if no other system is known to have had it.
             pub const fn number(self) -> &'static str {
                 [$($number),*][self as usize]
             }
 
-            /// The description in one line.
+            /// A one-line description of the bug.
             pub const fn what(self) -> &'static str {
                 [$($what),*][self as usize]
             }
 
-            /// The system or paper that had or describes the bug; empty for an `own` one.
+            /// The system that had the bug, or the paper that describes it. Empty if the bug's number is `own`.
             pub const fn seen_in(self) -> &'static str {
                 [$($seen_in),*][self as usize]
             }
@@ -37,7 +37,7 @@ macro_rules! bugs {
     };
 }
 
-// Variant = name, number, seen in: what goes wrong.
+// Format: `Variant = name, number, seen in: description;`
 bugs! {
     VoteNoSync = "vote_no_sync", "C01", "what Raft asks of its storage":
         "a vote leaves before it is on disk";
@@ -356,7 +356,7 @@ impl SeededBugs {
         SeededBugs { only: Some(bug) }
     }
 
-    /// The name of the bug, if there is one.
+    /// The name of the enabled bug, if any.
     pub fn name(self) -> Option<&'static str> {
         self.only.map(SeededBug::name)
     }

@@ -1,4 +1,4 @@
-//! Time as a plain number: the core reads no clock, and a test can make any moment.
+//! Time as a plain number: the core reads no clock, and tests can construct any point in time.
 use core::ops::{Add, Sub};
 
 /// A point in time, in nanoseconds since an arbitrary origin that each process chooses at its start. Never stored and

@@ -9,7 +9,7 @@ pub enum BadUrl {
     Path,
 }
 
-/// etcd's texts, which the URL follows.
+/// etcd's error messages. The caller appends the URL.
 impl fmt::Display for BadUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -20,7 +20,7 @@ impl fmt::Display for BadUrl {
     }
 }
 
-/// Checks a URL of a member. One with a host needs a port and has no path, not even `/`.
+/// Validates a member's URL. An HTTP or HTTPS URL needs a port and must have no path, not even `/`.
 pub fn check(url: &str) -> Result<(), BadUrl> {
     let (scheme, rest) = url.split_once(':').ok_or(BadUrl::Scheme)?;
     match scheme.to_ascii_lowercase().as_str() {
@@ -38,7 +38,7 @@ pub fn check(url: &str) -> Result<(), BadUrl> {
     if path.is_empty() { Ok(()) } else { Err(BadUrl::Path) }
 }
 
-/// A URL as it is stored: schemes have no case (RFC 3986 section 3.1), and etcd keeps them in lower case.
+/// Lowercases the URL's scheme, as etcd does before storing it. Schemes are case-insensitive (RFC 3986 section 3.1).
 pub fn normal(url: &str) -> String {
     match url.split_once(':') {
         Some((scheme, rest)) => [&scheme.to_ascii_lowercase(), ":", rest].concat(),

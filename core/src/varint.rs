@@ -1,7 +1,7 @@
 //! Protobuf's varints: seven bits in each byte, the lowest first; the highest bit says that another byte follows.
 use alloc::vec::Vec;
 
-/// prost's `encode_varint` appends each byte as a slice, which takes longer.
+/// Appends a varint. Faster than prost's `encode_varint`, which appends each byte as a slice.
 #[inline]
 pub fn append(mut number: u64, into: &mut Vec<u8>) {
     while number >= 0x80 {
@@ -11,7 +11,7 @@ pub fn append(mut number: u64, into: &mut Vec<u8>) {
     into.push(number as u8);
 }
 
-/// Takes a number from the beginning of `rest`. Bits beyond the 64th are ignored.
+/// Consumes a varint from the start of `rest`. Bits beyond the 64th are ignored.
 #[inline]
 pub fn take(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;

@@ -1,4 +1,4 @@
-//! Versions of servers and of the cluster, and [`next_cluster_version`], by which the leader sets the latter.
+//! Server and cluster versions. The leader chooses the cluster version with [`next_cluster_version`].
 use alloc::{format, string::String, vec::Vec};
 use core::fmt;
 
@@ -16,8 +16,8 @@ pub const SERVER: Version = Version { major: 3, minor: 7, patch: 1 };
 /// The lowest version a cluster can have.
 pub const CLUSTER_MIN: Version = Version { major: 3, minor: 0, patch: 0 };
 
-/// The lowest version of a server that can be in a cluster with this one. Earlier ones end for good at the first
-/// entry of a kind that came with 3.5.
+/// The oldest etcd version that can be a peer of this server. Older members crash permanently on the first entry type
+/// that 3.5 introduced.
 pub const PEER_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
 pub fn too_old(member: impl fmt::Display, version: impl fmt::Display) -> String {
@@ -41,7 +41,7 @@ impl Version {
         Version::parse(text).or_else(|| Version::parse(&format!("{text}.0"))).map(Version::without_patch)
     }
 
-    /// The only version that a cluster of this one can be downgraded to.
+    /// The previous minor version, which is the only valid downgrade target.
     pub fn before(self) -> Option<Version> {
         self.minor.checked_sub(1).map(|minor| Version { minor, patch: 0, ..self })
     }
@@ -58,9 +58,9 @@ impl fmt::Display for Version {
     }
 }
 
-/// The version that the leader should set, if it differs from the cluster's: the lowest of all members. While a
-/// member has not answered, it is the lowest possible one, and only if none was ever set. It never falls, except for
-/// a downgrade to the version before, if every member allows that.
+/// Returns the cluster version that the leader should set, or `None` for no change. It is the lowest version of all
+/// members. While a member's version is unknown, an unset cluster version becomes [`CLUSTER_VERSION_MIN`] and a set
+/// version stays. It decreases only in a downgrade by one minor version that every member allows.
 pub fn next_cluster_version(
     current: Option<Version>,
     servers: &[Option<Version>],
@@ -83,7 +83,7 @@ pub fn is_back_at(target: Version, servers: &[Option<Version>]) -> bool {
     servers.iter().all(|server| server.map(Version::without_patch) == Some(target))
 }
 
-/// `None` if a member has not answered.
+/// The lowest server version, or `None` if any member has not reported its version.
 fn lowest(servers: &[Option<Version>]) -> Option<Version> {
     let all: Option<Vec<Version>> = servers.iter().copied().collect();
     all?.into_iter().min()

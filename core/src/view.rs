@@ -6,7 +6,7 @@ use detcd_proto::{
     raftpb::{ConfState, Entry},
 };
 
-/// One frozen state of the cluster's data. Reads and watches work on it and never make the core wait.
+/// An immutable snapshot of the replicated state. Reads and watches use it without blocking the core.
 #[derive(Clone, Debug)]
 pub struct View {
     pub keyspace: store::Keyspace,
@@ -14,11 +14,11 @@ pub struct View {
     pub auth: auth::Table,
     /// The cluster's members, sorted by id.
     pub members: Arc<Vec<Member>>,
-    /// Ids of removed members, which never come back.
+    /// The IDs of removed members, which are never reused.
     pub removed: Arc<BTreeSet<MemberId>>,
     /// The raised alarms, sorted by member, then kind.
     pub alarms: Arc<Vec<AlarmMember>>,
-    /// `X.Y.0`, once the leader has set it.
+    /// The cluster version as `X.Y.0`, once the leader has set it.
     pub cluster_version: Option<Arc<String>>,
     /// The target of a downgrade, while one is enabled.
     pub downgrade: Option<Arc<String>>,
@@ -30,7 +30,7 @@ impl View {
     }
 }
 
-/// This member's place in the cluster.
+/// This member's Raft role and progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RaftStatus {
     pub leader: Option<MemberId>,
@@ -38,13 +38,13 @@ pub struct RaftStatus {
     pub commit: u64,
     pub applied: u64,
     pub is_learner: bool,
-    /// This member has published its name and client URLs, and serves.
+    /// Whether this member has published its name and client URLs, and so serves clients.
     pub is_published: bool,
-    /// The version that a server needs to start on the stored data, if it is above the cluster's.
+    /// The storage version (the minimum server version that can open the data), if it is above the cluster version.
     pub storage_above_cluster: Option<Version>,
 }
 
-/// The place in the log that a state belongs to: that of the last entry applied.
+/// The index, term and membership at a state's last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
     pub index: u64,
@@ -52,7 +52,7 @@ pub struct LogPosition {
     pub conf_state: ConfState,
 }
 
-/// A view, and the changes since the one before it.
+/// A new view, with the changes since the previous view.
 #[derive(Clone, Debug)]
 pub struct StateUpdate {
     pub view: View,
@@ -61,17 +61,19 @@ pub struct StateUpdate {
     /// The entries that were applied since the last update or snapshot. Empty unless
     /// [`Replica::begin_feed`](crate::Replica::begin_feed) was called.
     pub entries: Vec<Entry>,
-    /// A leader's snapshot has replaced the state: the changes since the view before are not known one by one.
+    /// Whether a leader's snapshot has replaced the state, so that the individual changes since the previous view are
+    /// unknown.
     pub is_jump: bool,
     pub raft_status: RaftStatus,
     pub log_position: LogPosition,
-    /// Counts since this member started.
+    /// Metrics counters since this member started.
     pub tally: Arc<Tally>,
 }
 
 impl StateUpdate {
-    /// Whether the latest state answers linearizable reads without a ReadIndex round: `me` leads as the only voter, and has
-    /// applied an entry of its term. Others could only lead with its vote, and this state would be replaced before that.
+    /// Whether the latest state can serve linearizable reads without a ReadIndex round: `me` is leader and the only
+    /// voter, and has applied an entry of its term. Another leader would need its vote, and this state would be
+    /// replaced before that.
     pub fn is_linearizable_alone(&self, me: MemberId) -> bool {
         self.raft_status.leader == Some(me)
             && self.raft_status.term == self.log_position.term
@@ -84,6 +86,6 @@ impl StateUpdate {
 pub struct Restored {
     pub view: View,
     pub log_position: LogPosition,
-    /// The size of the checkpoint.
+    /// The checkpoint's size in bytes.
     pub bytes: u64,
 }

@@ -1,19 +1,19 @@
-//! Sums of effects, by which a replay notices that it decides otherwise.
+//! Checksums of effects. A replay compares them with the recorded checksums to detect divergence.
 use super::{
     Saved, Writer,
     hidden::{DELETE_RESPONSE, NOTHING, PUT_RESPONSE, TXN_RESPONSE},
 };
 use crate::{Effect, Outcome, Reply, StateUpdate, auth::TokenChange, crc32c, wal};
 
-/// The kind of an effect and the CRC-32C of its contents. `None` for a note, on which nothing depends: a new version may
-/// word it differently. `to` is empty and is left empty.
+/// Returns an effect's kind number and the CRC-32C of its contents. Notes yield `None`: nothing depends on them, and a
+/// new version may reword them. `to` is scratch space, empty before and after the call.
 pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> {
     let kind = match effect {
         Effect::Note(_) => return None,
         Effect::Persist { segment, upto, bytes } => {
             segment.save(to);
             upto.save(to);
-            // The log has clients' values and checksums of them.
+            // WAL bytes contain client values and their checksums, so they differ once values are redacted.
             if to.has_real_values() {
                 wal::checksum_without_padding(bytes).save(to);
             }
@@ -81,7 +81,7 @@ pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> 
     Some((kind, sum))
 }
 
-/// The kind of an effect by its number, for people.
+/// A human-readable name for a kind number from [`effect_checksum`].
 pub fn name_of_effect(kind: u8) -> &'static str {
     const NAMES: [&str; 15] = [
         "a write to the log",
@@ -113,7 +113,7 @@ fn save_update(update: &StateUpdate, to: &mut Writer<'_>) {
 
 fn save_tokens(change: &TokenChange, to: &mut Writer<'_>) {
     match change {
-        // A hidden token has another text.
+        // A redacted token differs from the real token, so it is left out of the checksum.
         TokenChange::Assigned { token, user } => {
             if to.has_real_values() {
                 token.save(to);
@@ -134,7 +134,7 @@ fn save_outcome(outcome: &Outcome, to: &mut Writer<'_>) {
 
 fn save_reply(reply: &Reply, to: &mut Writer<'_>) {
     match reply {
-        // Evaluating the reads here would put them back on the consensus thread.
+        // Evaluating the deferred reads here would put their cost back on the consensus thread.
         Reply::Deferred(deferred) => {
             save_reply(&deferred.reply, to);
             deferred.reads.len().save(to);
@@ -152,7 +152,7 @@ fn save_reply(reply: &Reply, to: &mut Writer<'_>) {
         Reply::AuthEnable(response) => to.message(response, &NOTHING),
         Reply::AuthDisable(response) => to.message(response, &NOTHING),
         Reply::AuthStatus(response) => to.message(response, &NOTHING),
-        // The token, which may be hidden, is the whole response.
+        // Not checksummed: the response holds only the token, which may be redacted.
         Reply::Authenticate(_) => {}
         Reply::UserAdd(response) => to.message(response, &NOTHING),
         Reply::UserGet(response) => to.message(response, &NOTHING),

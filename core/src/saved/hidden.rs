@@ -1,20 +1,20 @@
-//! Stand-ins for clients' values, passwords and tokens, so that a recording can be given away.
+//! Redacts client values, passwords and tokens, so that a recording can be shared.
 //!
-//! A stand-in has the length of what it replaces, and equal values have equal ones. Compares for equality thus decide as
-//! before; compares by order, and ranges sorted by value, may not.
+//! Redaction preserves length and equality. Equality compares therefore give the same result in a replay; ordering
+//! compares and ranges sorted by value may not.
 use crate::{Rng, varint};
 use alloc::vec::Vec;
 use core::fmt;
 use sha1::{Digest, Sha1};
 
-/// Makes stand-ins under a random key. A guessed value cannot be tested once the key is gone.
+/// Redacts values with a keyed hash. Once the random key is discarded, a guessed value cannot be confirmed.
 pub struct Hider {
     key: [u8; 32],
-    /// The stand-ins of single bytes, each once.
+    /// A permutation of all 256 bytes, used to redact one-byte values.
     bytes: Vec<u8>,
 }
 
-/// The length of a SHA-1 digest. Values up to here are permuted, because digests of that few bytes would collide.
+/// The length of a SHA-1 digest. Values up to this length are permuted, because truncated digests would collide.
 const DIGEST: usize = 20;
 const ROUNDS: u8 = 4;
 
@@ -61,7 +61,7 @@ impl Hider {
         }
     }
 
-    /// The stand-in consists of lowercase letters.
+    /// Redacts a string field with lowercase letters, so that it stays valid UTF-8.
     fn hide_text(&self, text: &mut [u8]) {
         let digest = self.digest(ROUNDS + 1, text);
         for (byte, with) in text.iter_mut().zip(digest.iter().cycle()) {
@@ -69,7 +69,7 @@ impl Hider {
         }
     }
 
-    /// Replaces what the schema names in an encoded message. Leaves bytes alone that are no message.
+    /// Redacts in place the fields that `schema` lists in an encoded protobuf message. Malformed bytes stay unchanged.
     pub(super) fn hide_in(&self, mut message: &mut [u8], schema: &'static Schema) {
         let mut has_requests = true;
         while !message.is_empty() {
@@ -92,13 +92,14 @@ impl Hider {
 }
 
 impl fmt::Debug for Hider {
-    /// Leaves the secret key out.
+    /// Omits the secret key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Hider")
     }
 }
 
-/// The number of the first field, and where its content begins and ends. The content of a number is empty.
+/// Returns the first protobuf field's number and the start and end offsets of its payload. The payload is empty unless
+/// the field is length-delimited.
 fn next_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = message;
     let tag = varint::take(&mut rest)?;
@@ -115,14 +116,14 @@ fn next_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     Some((field, content, end))
 }
 
-/// The fields of a message that have something to hide, or messages that have.
+/// The fields of a protobuf message that need redaction, directly or in a nested message, by field number.
 pub(super) struct Schema(&'static [(u32, Field)]);
 
 enum Field {
     Value,
     Text,
     Within(&'static Schema),
-    /// A type, which comes before the content. With one of these there are no requests in it.
+    /// A type field that precedes the payload. If it has one of these values, the payload holds no requests.
     Unless(&'static [u8]),
     Requests(&'static Schema),
 }
@@ -145,9 +146,9 @@ static AUTHENTICATE: Schema = Schema(&[(2, Field::Text), (3, Field::Text)]);
 static USER_ADD: Schema = Schema(&[(2, Field::Text), (4, Field::Text)]);
 static CHANGE_PASSWORD: Schema = Schema(&[(2, Field::Text), (3, Field::Text)]);
 
-/// Other entries are membership changes.
+/// Entry types 1 and 2 are membership changes, which hold no client request.
 pub(super) static ENTRY: Schema = Schema(&[(1, Field::Unless(&[1, 2])), (4, Field::Requests(&REQUEST))]);
-/// The entries of `MsgReadIndex` and its response are numbers.
+/// The entries of `MsgReadIndex` (15) and `MsgReadIndexResp` (16) hold numbers instead of requests.
 pub(super) static MESSAGE: Schema = Schema(&[(1, Field::Unless(&[15, 16])), (7, Field::Requests(&ENTRY))]);
 
 static PAIR: Schema = Schema(&[(5, Field::Value)]);

@@ -1,4 +1,4 @@
-//! The inputs of a turn.
+//! Serialization of a turn's inputs.
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
     Input, MemberChange, Order, Pace, Pressure, Shipment,
@@ -28,7 +28,7 @@ saved!(struct Pressure {
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct Restored { view, log_position, bytes });
 
-/// Only their number is saved: a loaded member keeps its values on the heap.
+/// Saves only the number of cold records: a replayed member keeps its values on the heap.
 fn save_cold(cold: Option<&ColdRecords>, to: &mut Writer<'_>) {
     cold.is_some().save(to);
     cold.map_or(0, ColdRecords::len).save(to);
@@ -39,7 +39,7 @@ fn load_cold(from: &mut Reader<'_>) -> Result<Option<ColdRecords>, Damaged> {
     Ok(is_mapped.then(|| ColdRecords::absent(len)))
 }
 
-/// The contents of a staged checkpoint are recorded apart, see [`Reader::staged`].
+/// The contents of a staged checkpoint are recorded separately, see [`Reader::staged_checkpoint`].
 impl Saved for Input {
     fn save(&self, to: &mut Writer<'_>) {
         let mut kind = |kind| to.byte(kind);

@@ -1,4 +1,4 @@
-//! Protobuf messages, as etcd encodes them.
+//! Protobuf messages are saved in etcd's wire encoding.
 use super::{
     Damaged, Reader, Saved, Writer,
     hidden::{ENTRY, MESSAGE, NOTHING, REQUEST},

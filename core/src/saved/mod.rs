@@ -1,11 +1,11 @@
-//! The complete state of a member's core as bytes, and back. A recording begins with it.
+//! Serializes and deserializes the complete state of a member's core. A recording begins with this state.
 //!
-//! A checkpoint has what the cluster agreed on. This has everything that the next turn depends on: timers, random
-//! generators, waiting clients, messages in flight. A replica that is loaded gives the same effects for the same inputs as
-//! the one that was saved.
+//! A checkpoint holds only replicated state. The saved state holds everything that the next turn depends on: timers,
+//! random generators, waiting clients, messages in flight. Given the same inputs, a loaded replica emits the same
+//! effects as the replica that was saved.
 //!
-//! Each type lists its fields once, by `saved!`, next to its definition; a field that is missing there does not compile.
-//! No data directory has this format, so it may change between versions: [`LAYOUT`] numbers it.
+//! Each type lists its fields once, in a `saved!` next to its definition; a missing field is a compile error. Data
+//! directories never use this format, so it may change between releases: see [`LAYOUT_VERSION`].
 mod effects;
 mod hidden;
 mod inputs;
@@ -23,10 +23,10 @@ use alloc::vec::Vec;
 use core::{fmt, ops::RangeInclusive};
 use hidden::Schema;
 
-/// The number of this layout. It grows with every release that changes a saved type.
+/// The version of the serialization layout. Every release that changes a saved type increments it.
 ///
-/// Recordings of every released layout are replayed. So a field that is added names the layout that it came with, and has
-/// its default in older ones. That default must keep the decisions of the version that recorded.
+/// Recordings of every released layout must replay. A new field therefore names the layout that introduced it, and
+/// takes its default in older layouts. That default must preserve the behaviour of the release that made the recording.
 pub const LAYOUT: u32 = 6;
 
 /// A type that is saved as a part of the core's state.
@@ -35,7 +35,7 @@ pub trait Saved: Sized {
     fn load(from: &mut Reader<'_>) -> Result<Self, Damaged>;
 }
 
-/// The bytes do not have this layout.
+/// The saved bytes are corrupt or have a different layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damaged;
 
@@ -47,32 +47,32 @@ impl fmt::Display for Damaged {
 
 impl core::error::Error for Damaged {}
 
-/// The treatment of clients' values.
+/// Whether client values are redacted when they are saved.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Values<'a> {
     #[default]
     Plain,
-    /// Each is replaced by a stand-in, and hashes of real values are left out.
+    /// Every value is redacted, and hashes of real values are omitted.
     Hidden(&'a Hider),
-    /// They are stand-ins already. Hashes are left out, so that the bytes equal those of [`Values::Hidden`].
+    /// The values are already redacted. Hashes are omitted, so that the output equals that of [`ValueMode::Redact`].
     StandIns,
 }
 
-/// Takes saved bytes piece by piece.
+/// Receives the serialized bytes in chunks.
 pub type Sink<'a> = dyn FnMut(&[u8]) + 'a;
 
-/// Bytes collected before they go to the sink.
+/// The number of bytes to buffer before flushing to the sink.
 const PIECE: usize = 256 << 10;
 
-/// Collects the bytes of saved types, or passes them on in pieces.
+/// Serializes saved types into a buffer, or streams them to a sink in chunks.
 #[derive(Default)]
 pub struct Writer<'a> {
     bytes: Vec<u8>,
     sink: Option<&'a mut Sink<'a>>,
     values: Values<'a>,
-    /// Large values are represented by their lengths: they may be on the disk, and a sum must not read them all.
+    /// Write only the length of large values: they may be on disk, and a checksum must not read them all.
     is_for_sum: bool,
-    /// Only for [`sizes_of`].
+    /// Collects collection lengths. Set only by [`collection_sizes`].
     measurement: Option<alloc::boxed::Box<sizes::Measurement>>,
 }
 
@@ -81,12 +81,12 @@ impl<'a> Writer<'a> {
         Writer { values, ..Writer::default() }
     }
 
-    /// Continues in this buffer, which [`Writer::finish`] returns.
+    /// Creates a writer that appends to `bytes`. [`Writer::finish`] returns the buffer.
     pub fn behind(bytes: Vec<u8>, values: Values<'a>) -> Writer<'a> {
         Writer { bytes, values, ..Writer::default() }
     }
 
-    /// Passes the bytes to `sink`, so that a large state never is in memory twice.
+    /// Creates a writer that streams to `sink`, so that a large state is never in memory twice.
     pub fn in_pieces(values: Values<'a>, sink: &'a mut Sink<'a>) -> Writer<'a> {
         Writer { sink: Some(sink), values, ..Writer::default() }
     }
@@ -95,7 +95,7 @@ impl<'a> Writer<'a> {
         Writer { is_for_sum: true, ..self }
     }
 
-    /// The bytes that no sink has taken. With a sink there are none.
+    /// Returns the serialized bytes. A streaming writer flushes them to its sink and returns an empty buffer.
     pub fn finish(mut self) -> Vec<u8> {
         self.flush();
         self.bytes
@@ -110,14 +110,14 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Called between the items of a list.
+    /// Flushes to the sink once a full chunk is buffered. Called between the items of a list.
     fn item_ended(&mut self) {
         if self.bytes.len() >= PIECE {
             self.flush();
         }
     }
 
-    /// Whether what is computed from clients' values belongs into the bytes.
+    /// Whether client values are unredacted, so that hashes derived from them may be written.
     pub fn has_real_values(&self) -> bool {
         matches!(self.values, Values::Plain)
     }
@@ -126,7 +126,7 @@ impl<'a> Writer<'a> {
         self.bytes.push(byte);
     }
 
-    /// Four bytes, for checksums.
+    /// Writes a fixed-width little-endian `u32`, for checksums.
     pub fn fixed(&mut self, number: u32) {
         self.bytes.extend_from_slice(&number.to_le_bytes());
     }
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// A client's value.
+    /// Writes a client's value, redacted if the mode requires it.
     pub fn value(&mut self, value: &[u8], is_large: bool) {
         self.number(value.len() as u64);
         if self.is_for_sum && is_large {
@@ -153,7 +153,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Bytes that are an encoded message with clients' values in the places that the schema names.
+    /// Writes an already encoded protobuf message. `schema` locates the client values to redact.
     fn encoded(&mut self, bytes: &[u8], schema: &'static Schema) {
         self.number(bytes.len() as u64);
         let start = self.bytes.len();
@@ -175,18 +175,18 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The encoded request of a proposal.
+    /// Writes the encoded `InternalRaftRequest` of a proposal.
     pub fn request(&mut self, bytes: &[u8]) {
         self.encoded(bytes, &hidden::REQUEST);
     }
 }
 
-/// Reads what a [`Writer`] wrote.
+/// Deserializes the output of a [`Writer`].
 pub struct Reader<'a> {
     rest: &'a [u8],
-    /// The layout of the bytes.
+    /// The layout version that the bytes were written with.
     layout: u32,
-    /// The contents of the checkpoint that the next inputs bring, which are recorded apart from them.
+    /// The checkpoint contents for the next `Input::CheckpointStaged`. They are recorded separately from the inputs.
     pub staged: Option<alloc::boxed::Box<crate::view::Restored>>,
 }
 
@@ -199,12 +199,13 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes, layout, staged: None }
     }
 
-    /// A field that came with this layout; its default if the bytes are older.
+    /// Loads a field that was added in `layout`, or returns its default if the bytes are older.
     pub fn since<T: Saved + Default>(&mut self, layout: u32) -> Result<T, Damaged> {
         if self.layout < layout { Ok(T::default()) } else { T::load(self) }
     }
 
-    /// A field that follows one which only these layouts had. That one goes into `gone`.
+    /// Loads a field that follows a removed field. The removed field exists only in `layouts`, and is loaded into
+    /// `removed`.
     pub fn after<G: Saved, T: Saved>(
         &mut self,
         layouts: RangeInclusive<u32>,
@@ -247,7 +248,8 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    /// The length of a list. No item is shorter than a byte.
+    /// Reads the length of a list. Every item takes at least one byte, so a length beyond the remaining input is
+    /// corrupt.
     fn len(&mut self) -> Result<usize, Damaged> {
         let len = usize::try_from(self.number()?).map_err(|_| Damaged)?;
         if len <= self.rest.len() { Ok(len) } else { Err(Damaged) }
@@ -258,8 +260,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Implements [`Saved`] for a type, given all its fields. Those behind a semicolon are not saved and have their defaults
-/// after loading. Those behind `since N` came with layout N. The numbers of an enum's variants are part of the layout.
+/// Implements [`Saved`] for a type, given all its fields. Fields after a semicolon are not saved, and load as their
+/// defaults. Fields after `since N` were added in layout N. The numbers of an enum's variants are part of the layout.
 macro_rules! saved {
     (struct $name:ident {
         $($field:ident),* $(; $($rest:ident),*)?

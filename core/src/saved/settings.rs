@@ -1,4 +1,4 @@
-//! Ids, moments and settings.
+//! Serialization of IDs, times and configuration.
 use super::{Damaged, Reader, Saved, Writer, saved};
 use crate::{
     ClusterId, Config, Limits, Member, MemberId, Moment, Retention, Rng, SeededBug, SeededBugs, Span, Ticket,
@@ -36,7 +36,7 @@ saved!(struct Config {
 } since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads }
 since 6 { disk });
 
-/// Limits are saved by name and in full, so that a new limit, a new default or a removed limit changes no layout.
+/// Every limit is saved with its name, so adding or removing a limit, or changing a default, needs no new layout.
 impl Saved for Limits {
     fn save(&self, to: &mut Writer<'_>) {
         let mut limits = *self;
@@ -57,7 +57,7 @@ impl Saved for Limits {
     }
 }
 
-/// A bug is saved by name. A program without seeded bugs loads it too, and then behaves as if there were none.
+/// A seeded bug is saved by name. A build without the `seeded-bugs` feature loads the name but ignores the bug.
 impl Saved for SeededBugs {
     fn save(&self, to: &mut Writer<'_>) {
         to.bytes(self.name().unwrap_or_default().as_bytes());

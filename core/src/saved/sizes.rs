@@ -1,11 +1,11 @@
-//! The lengths of all collections in a saved type, for checks that look for leaks.
+//! Measures the lengths of all collections in a saved type, for leak checks.
 //!
-//! Every field must be saved, so a collection that is added to the core is measured without a further change.
+//! Every field must be saved, so a collection that is added to the core is measured automatically.
 use super::{Saved, Writer};
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
-/// The number of items in each collection that has any, by the path of its field, such as `raft.log.slots`. The
-/// collections in the items of a list are added up.
+/// The length of each non-empty collection, by field path, such as `raft.log.slots`. Collections nested in the items of
+/// a list are added up.
 pub type Sizes = BTreeMap<String, usize>;
 
 #[derive(Default)]
@@ -23,20 +23,20 @@ pub fn sizes_of(value: &impl Saved) -> Sizes {
 }
 
 impl Writer<'_> {
-    /// Saves a field. Its name is not a part of the bytes.
+    /// Saves a field. `name` only labels the field for size measurement, and is not serialized.
     pub fn field(&mut self, name: &'static str, value: &impl Saved) {
         self.enter(name);
         value.save(self);
         self.leave();
     }
 
-    /// Begins a list of this many items.
+    /// Writes the length prefix of a list.
     pub fn list(&mut self, len: usize) {
         self.measure(len);
         self.number(len as u64);
     }
 
-    /// Reports the length of a field that is not saved by [`Writer::field`].
+    /// Records, for leak checks, the length of a collection that does not go through [`Writer::write_field`].
     pub fn length_of(&mut self, name: &'static str, len: usize) {
         self.enter(name);
         self.measure(len);

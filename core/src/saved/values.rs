@@ -1,4 +1,4 @@
-//! Numbers, texts and collections.
+//! Serialization of numbers, strings and collections.
 use super::{Damaged, Reader, Saved, Writer};
 use crate::store::tree::{Counted, Key, Tree};
 use alloc::{
@@ -35,7 +35,7 @@ impl Saved for u8 {
 }
 
 impl Saved for i64 {
-    /// Small numbers of either sign take few bytes.
+    /// Zigzag encoding, so that small numbers of either sign take few bytes.
     fn save(&self, to: &mut Writer<'_>) {
         to.number(((self << 1) ^ (self >> 63)) as u64);
     }
@@ -58,7 +58,7 @@ impl Saved for bool {
     }
 }
 
-/// One byte, because no item of a list is shorter.
+/// `()` takes one byte, because the reader assumes that every list item takes at least one.
 impl Saved for () {
     fn save(&self, to: &mut Writer<'_>) {
         to.byte(0);

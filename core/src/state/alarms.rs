@@ -15,7 +15,7 @@ pub enum AlarmChange {
 }
 
 impl From<Arc<Vec<AlarmMember>>> for Alarms {
-    /// `alarms` must be in the order of [`Alarms`].
+    /// `alarms` must be sorted by member ID, then alarm type.
     fn from(alarms: Arc<Vec<AlarmMember>>) -> Alarms {
         Alarms(alarms)
     }
@@ -38,7 +38,8 @@ impl Alarms {
         self.place(alarm).is_ok()
     }
 
-    /// The response lists the alarms that the request is about, without a header. None for an unknown action.
+    /// Applies an alarm request. The response lists the matching alarms and has no header yet. Returns `None` for an
+    /// unknown action.
     pub fn apply(&mut self, request: &AlarmRequest) -> Option<(AlarmResponse, Option<AlarmChange>)> {
         let none = i32::from(AlarmType::None);
         let alarm = AlarmMember { member_id: request.member_id, alarm: request.alarm };

@@ -4,7 +4,7 @@ use crate::Member;
 use alloc::vec::Vec;
 use detcd_proto::{Message, raftpb};
 
-/// One entry per member, so the log names the members from its beginning.
+/// Builds one `ConfChangeAddNode` entry per member, so that the log defines the membership from its first entries.
 pub fn founding_entries(members: &[Member]) -> Vec<raftpb::Entry> {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by_key(|member| member.id);

@@ -1,7 +1,7 @@
-//! Deletes, transactions and lease revocations: entries whose work the size of the request does not bound.
+//! Applies deletes, transactions and lease revocations, whose work is not bounded by the size of the request.
 //!
-//! Such an entry changes the store in place, a slice in each turn. Until it ends, views show the keyspace and the leases
-//! from before it, so its revision appears at once.
+//! Such an entry modifies the store in place, one batch per turn. Until it finishes, views show the keyspace and leases
+//! from before the entry, so its revision appears atomically.
 use super::{Applied, Event, State, tally::Begun};
 use crate::{
     ClientError, Reply, SeededBug,
@@ -15,7 +15,7 @@ use alloc::{boxed::Box, vec::Vec};
 use core::task::Poll;
 use detcd_proto::etcdserverpb::InternalRaftRequest;
 
-/// The visits that one turn may use to apply entries.
+/// The number of records that one turn may visit while applying entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     whole: usize,
@@ -36,7 +36,7 @@ impl Budget {
     }
 }
 
-/// A command that has passed the checks of alarms and permissions.
+/// A command that has passed the alarm and permission checks.
 pub(super) struct Admitted {
     command: Command,
     fits_quota: bool,
@@ -45,25 +45,25 @@ pub(super) struct Admitted {
 #[derive(Clone, Debug)]
 pub(super) struct Paused {
     running: Running,
-    /// The keyspace and the leases before the entry.
+    /// The keyspace and leases from before the partly applied entry, which readers still see.
     before: (Keyspace, lease::Table),
 }
 
 #[derive(Clone, Debug)]
 struct Running {
     job: Job,
-    /// The id of the proposal, and the counters before it.
+    /// The proposal's ID, and the metrics baseline from before it was applied.
     request: (u64, Begun),
     fits_quota: bool,
 }
 
 impl State {
-    /// The revision after the last complete entry.
+    /// The revision after the last fully applied entry.
     pub fn revision(&self) -> i64 {
         self.complete().0.revision()
     }
 
-    /// The keyspace and the leases after the last complete entry.
+    /// The keyspace and leases after the last fully applied entry.
     pub(crate) fn complete(&self) -> (&Keyspace, &lease::Table) {
         match &self.paused {
             Some(paused) => (&paused.before.0, &paused.before.1),
@@ -71,7 +71,8 @@ impl State {
         }
     }
 
-    /// Takes the command out of the request. `None` if the request is of another kind.
+    /// Takes a transaction, delete or lease revocation out of `request`, and checks alarms and permissions. Returns
+    /// `None` for any other kind of request.
     pub(super) fn admit(
         &self,
         who: &Principal,
@@ -114,7 +115,8 @@ impl State {
         budget: &mut Budget,
         is_awaited: bool,
     ) -> Option<Applied> {
-        // Keeping the state before the entry makes the entry copy paths of the trees. Most entries need not pause.
+        // Keep the previous state only if the entry may pause, which is rare: the clone forces copy-on-write in the
+        // trees.
         let may_pause = budget.whole < usize::MAX && !command.is_within(budget.whole);
         let mut running = Running { job: Job::new(command, Reads::new(is_awaited)), request, fits_quota };
         if may_pause {
@@ -163,7 +165,7 @@ impl State {
             }
         }
         if changes.is_empty() {
-            // The changes of a large entry are not copied.
+            // Move the vector to avoid copying the changes of a large entry.
             *changes = made;
         } else {
             changes.extend(made);

@@ -1,4 +1,4 @@
-//! Leases as the log grants and checkpoints them. Expiry is the leader's: see [`lease`](crate::lease).
+//! Applies lease grants and lease checkpoints. Only the leader tracks expiry: see [`lease`](crate::lease).
 use super::State;
 use crate::ClientError;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use detcd_proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, Lease
 const TTL_MAX: i64 = 9_000_000_000;
 
 impl State {
-    /// The proposing member has chosen the id.
+    /// Grants a lease. The proposing member has already chosen the lease ID.
     pub(super) fn grant(&mut self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, ClientError> {
         if request.ttl > TTL_MAX {
             return Err(ClientError::LeaseTTLTooLarge);
@@ -23,7 +23,7 @@ impl State {
         Ok(LeaseGrantResponse { header: self.header(), id: request.id, ttl, error: Default::default() })
     }
 
-    /// Stores the remaining TTLs; returns the ids. Leases revoked since are ignored.
+    /// Stores the remaining TTLs and returns the lease IDs. Leases that were revoked since the proposal are ignored.
     pub(super) fn checkpoint(&mut self, request: &LeaseCheckpointRequest) -> Vec<i64> {
         for checkpoint in &request.checkpoints {
             self.leases.checkpoint(checkpoint.id, checkpoint.remaining_ttl);

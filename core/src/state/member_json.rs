@@ -13,7 +13,7 @@ use detcd_proto::membershippb::Attributes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
     pub member: Member,
-    /// The change promotes a learner. It has no URLs then, and the member keeps its own.
+    /// Whether the change promotes a learner. A promotion carries no URLs, and leaves the member's URLs unchanged.
     pub is_promote: bool,
 }
 
@@ -44,7 +44,8 @@ pub fn encode(described: &Described) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// Returns `None` if the JSON describes no member. Clients may name any id, also 0, which no member has.
+/// Returns `None` if the JSON does not describe a member. ID 0 is accepted: no member has it, but clients may send any
+/// ID.
 pub fn decode(json: &[u8]) -> Option<Described> {
     let mut id = None;
     let mut member = Member {
@@ -71,7 +72,7 @@ pub fn decode(json: &[u8]) -> Option<Described> {
     Some(Described { member, is_promote })
 }
 
-/// The attributes that a member published to the v2 store.
+/// Decodes the name and client URLs that a member published to the v2 store.
 pub fn attributes(json: &[u8]) -> Option<Attributes> {
     let json = json::parse(json)?;
     json.as_object()?;

@@ -1,4 +1,4 @@
-//! The members of the cluster, as the log has made them.
+//! The cluster's membership, as defined by the applied log entries.
 use super::member_json;
 use crate::{ClientError, Member, MemberId, SeededBug, SeededBugs, wal::LearnerLimit};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
@@ -10,9 +10,9 @@ pub struct Members {
     members: Arc<Vec<Member>>,
     /// Ids of removed members are never used again.
     removed: Arc<BTreeSet<MemberId>>,
-    /// An addition needs fewer learners than this. As in etcd, it is each member's own flag.
+    /// The maximum number of learners. As in etcd, each member uses its local `--max-learners`.
     learners_max: usize,
-    /// The limits of entries that were applied before this start, ascending.
+    /// The learner limits under which entries were applied before this restart, by ascending log index.
     earlier_limits: Vec<LearnerLimit>,
     bugs: SeededBugs,
     /// For [`SeededBug::PromotionNotPersisted`]: the log is being replayed.
@@ -20,7 +20,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// `members` are ascending by id, and none is removed.
+    /// `members` must be sorted by ID and disjoint from `removed`.
     pub fn new(
         members: Arc<Vec<Member>>,
         removed: Arc<BTreeSet<MemberId>>,
@@ -31,12 +31,13 @@ impl Members {
         Members { members, removed, learners_max, earlier_limits, bugs, overlooks_promotions: false }
     }
 
-    /// A replayed entry is decided under the limit of its time, whatever the flag is now.
+    /// Restores past learner limits, so that a replayed entry has its original outcome even if `--max-learners` has
+    /// changed.
     pub fn remember_limits(&mut self, limits: Vec<LearnerLimit>) {
         self.earlier_limits = limits;
     }
 
-    /// The limits for all entries, ascending.
+    /// The past and current learner limits, by ascending log index.
     pub fn limits(&self) -> Vec<LearnerLimit> {
         let current = LearnerLimit { upto: u64::MAX, max: self.learners_max as u64 };
         self.earlier_limits.iter().copied().chain([current]).collect()
@@ -75,8 +76,8 @@ impl Members {
         self.members.iter().filter(|member| !member.is_learner).count()
     }
 
-    /// Applies the membership change of the entry at `index`. If that fails, Raft must be told that nothing changed.
-    /// [`ClientError::NotBuilt`]: no member proposes such a change, and etcd's members stop at it.
+    /// Applies the membership change of the entry at `index`. On an error, Raft must be told that nothing changed.
+    /// [`ClientError::NotBuilt`] means a malformed change, which no member proposes and which stops etcd's members too.
     pub fn change(&mut self, index: u64, change: &raftpb::ConfChange) -> Result<(), ClientError> {
         use raftpb::ConfChangeType::{
             ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode, ConfChangeUpdateNode,
@@ -128,7 +129,7 @@ impl Members {
         }
     }
 
-    /// Stores a member's name and client URLs. None if it is no member.
+    /// Stores a member's name and client URLs. Returns `None` if `id` is not a member.
     pub fn publish(&mut self, id: MemberId, attributes: Attributes) -> Option<&Member> {
         let place = self.place(id).ok()?;
         let member = &mut Arc::make_mut(&mut self.members)[place];
@@ -143,7 +144,7 @@ impl Members {
         Ok(())
     }
 
-    /// The member's place in the order.
+    /// Checks that the member's ID and peer URLs are unused, and returns its insertion position.
     fn require_new(&self, member: &Member) -> Result<usize, ClientError> {
         let Err(place) = self.place(member.id) else { return Err(ClientError::MemberExist) };
         if self.members.iter().any(|other| shares_url(other, &member.peer_urls)) {

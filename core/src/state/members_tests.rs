@@ -32,7 +32,7 @@ fn learners_are_limited_as_when_they_were_added() {
     assert_eq!(members.change(5, &change(ConfChangeAddNode, 1, "", true)), Ok(()));
     assert_eq!(members.change(6, &learner(3)), Ok(()), "the first learner is a voter now");
 
-    // The same entries, replayed under another flag.
+    // Replay the entries with a different `--max-learners`.
     let mut again = of_at_most(0);
     again.remember_limits([(2, 1), (4, 2)].map(|(upto, max)| LearnerLimit { upto, max }).into());
     assert_eq!(again.change(1, &learner(1)), Ok(()));

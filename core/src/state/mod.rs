@@ -1,11 +1,12 @@
-//! The replicated state machine: a function of the entries applied, equal on every member.
+//! The replicated state machine: a function of the applied entries, identical on every member.
 //!
-//! [`State::apply`] dispatches an entry to keyspace (`command`), `leases`, `users`, `members` and `alarms`. Every
+//! [`State::apply`] dispatches an entry to the keyspace (`command`), `leases`, `users`, `members` and `alarms`. Every
 //! write passes the same checks in etcd's order: no CORRUPT alarm, no NOSPACE alarm if the write takes space, the
-//! client's permission. A write that exceeds the quota is still applied; then its client gets the error, and the
-//! member raises the alarm.
+//! client's permission. A write that exceeds the quota is still applied; its client then gets an error, and the member
+//! raises the alarm.
 //!
-//! `jobs` applies the entries that can take several turns. `v2` has the requests of members up to etcd 3.5, `unknown` those of later versions.
+//! `jobs` applies the entries that can take several turns. `v2` handles v2 requests from members up to etcd 3.5, and
+//! `unknown` detects requests from newer etcd versions.
 mod alarms;
 mod founding;
 mod jobs;
@@ -63,20 +64,20 @@ pub struct State {
     pub alarms: Alarms,
     pub cluster_version: Option<Arc<String>>,
     pub downgrade: Option<Arc<String>>,
-    /// Shared with every state update, because most of them leave it as it is.
+    /// Metrics counters. State updates share them through an `Arc`, because most updates leave them unchanged.
     pub tally: Arc<Tally>,
     quota_bytes: i64,
     lease_ttl_min: i64,
-    /// The entry that is partly applied.
+    /// A partly applied entry that ran out of budget and resumes in the next turn.
     paused: Option<Box<Paused>>,
 }
 
-/// The result of one entry.
+/// The result of applying one log entry.
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The id of the proposal; 0 if there is none.
     pub request: u64,
-    /// The answer for the client that proposed the entry. Its header has only the revision.
+    /// The response for the client that proposed the entry. Only the revision is set in its header.
     pub outcome: Outcome,
     pub event: Event,
 }
@@ -85,9 +86,9 @@ pub struct Applied {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     None,
-    /// A new leader's first entry.
+    /// The empty entry that a new leader appends was applied.
     TermBegun,
-    /// Raft must apply the change. A rejected one has node 0.
+    /// A membership change that Raft must apply too. A rejected change has `node_id` 0.
     Membership(ConfChange),
     /// This version cannot apply the entry, for this reason. Skipping it would lose acknowledged data, so the member
     /// must stop.
@@ -97,15 +98,16 @@ pub enum Event {
     Alarm(AlarmChange),
     LeaseGranted(i64),
     LeaseRevoked(i64),
-    /// A change that the member's store of tokens must apply.
+    /// A change that the member's auth token store must apply.
     Tokens(TokenChange),
     /// The remaining TTLs of these leases were stored.
     LeasesCheckpointed(Vec<i64>),
-    /// The entry was applied and exceeded the quota. A lease that it granted exists.
+    /// The entry was applied but exceeded the quota. If it granted a lease, the lease exists despite the error.
     OverQuota {
         granted: Option<i64>,
     },
-    /// The compaction bound moved. If `physical`, the client waits until the records below are removed.
+    /// The compaction revision advanced to `bound`. If `physical`, the client waits until the compacted records are
+    /// removed.
     Compacted {
         bound: i64,
         physical: bool,
@@ -129,7 +131,7 @@ impl State {
         }
     }
 
-    /// Restores the state of a view, with the limits of this member's configuration.
+    /// Rebuilds the state from a view, with the limits of this member's configuration.
     pub fn from_view(config: &Config, view: View) -> State {
         let View { keyspace, mut leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
         leases.raise_ttls(config.lease_ttl_secs_min());
@@ -145,7 +147,7 @@ impl State {
         }
     }
 
-    /// Changes the shortest lease, in seconds, as a start with another election timeout does.
+    /// Sets the minimum lease TTL in seconds, as a restart with a different election timeout does.
     pub fn set_lease_ttl_min(&mut self, ttl_min: i64) {
         if ttl_min > self.lease_ttl_min {
             self.leases.raise_ttls(ttl_min);
@@ -157,7 +159,7 @@ impl State {
         Arc::make_mut(&mut self.tally)
     }
 
-    /// The state after the last complete entry.
+    /// An immutable view of the state after the last fully applied entry.
     pub fn view(&self) -> View {
         let (keyspace, leases) = self.complete();
         View {
@@ -172,15 +174,15 @@ impl State {
         }
     }
 
-    /// Applies one committed entry in one piece, its reads included, and appends its events to `changes`.
+    /// Applies one committed entry to completion, including its reads, and appends its watch events to `changes`.
     pub fn apply(&mut self, entry: &Entry, changes: &mut Vec<Change>) -> Applied {
         let applied = self.apply_within(entry, changes, &mut Budget::new(usize::MAX), &|_| true);
         let applied = applied.expect("the budget covers every key");
         Applied { outcome: applied.outcome.map(Reply::complete), ..applied }
     }
 
-    /// Applies one committed entry as far as the budget goes. After `None`, call this again with the same entry.
-    /// `is_awaited` tells by the id of a proposal whether its response is needed.
+    /// Applies one committed entry until the budget runs out. After `None`, call this again with the same entry.
+    /// `is_awaited` returns whether the proposal with a given ID needs a response.
     pub(crate) fn apply_within(
         &mut self,
         entry: &Entry,
@@ -197,7 +199,7 @@ impl State {
             Ok(EntryType::EntryNormal) if data.is_empty() => {
                 Applied { request: 0, outcome: Ok(Reply::Done), event: Event::TermBegun }
             }
-            // The request is passed by reference: it has a field for every kind of request, so each move copies much.
+            // Pass the request by reference: it has a field for every request type, so moving it is expensive.
             Ok(EntryType::EntryNormal) => match &mut InternalRaftRequest::decode(data.clone()) {
                 Ok(InternalRaftRequest { v2: Some(request), .. }) => self.apply_v2(request),
                 Ok(request) => match unknown::content(&data) {
@@ -223,7 +225,7 @@ impl State {
         })
     }
 
-    /// Makes applying the first few of these entries faster, if it follows soon.
+    /// Prefetches the keys of the first few `entries` into the CPU cache. Call it just before applying them.
     pub(crate) fn fetch_keys(&self, entries: &[Entry]) {
         let keys = entries.iter().take(FETCHED_TOGETHER).filter_map(|entry| likely_key(entry.data.as_ref()?));
         self.store.keyspace().fetch_keys(keys);
@@ -346,7 +348,8 @@ impl State {
                 self.tally_mut().ranges += 1;
                 Ok((Reply::Compaction(response), event))
             }
-            // The client of a repeated compaction may wait for its removal too.
+            // The client of a repeated compaction may also wait for the physical removal, so emit the event despite the
+            // error.
             Err(ClientError::Compacted) => Err((ClientError::Compacted, event)),
             Err(error) => Err(error.into()),
         }
@@ -360,7 +363,7 @@ impl State {
         } else if self.members.is_removed(id) {
             Ok((Reply::Done, Event::None))
         } else {
-            // The other members know this one: an addition is missing here.
+            // The publisher is a member according to its peers, so this state has missed the entry that added it.
             Err(unsupported(format!("it is about member {id}, which is not in the cluster")))
         }
     }
@@ -379,7 +382,7 @@ impl State {
         Ok((Reply::Done, Event::ClusterVersion(version)))
     }
 
-    /// Members may hold different data while a CORRUPT alarm is active.
+    /// Rejects requests while a CORRUPT alarm is active, because members may hold different data.
     fn reject_if_corrupt(&self) -> Result<(), ClientError> {
         if self.alarms.any(AlarmType::Corrupt) { Err(ClientError::Corrupt) } else { Ok(()) }
     }
@@ -393,7 +396,7 @@ impl State {
         quota::available(self.store.keyspace().bytes_total(), cost, self.quota_bytes)
     }
 
-    /// The write was applied; its client gets an error if it exceeded the quota.
+    /// Replaces the reply to an already applied write with an error if the write exceeded the quota.
     fn check_quota(&self, fits: bool, reply: Reply, event: Event) -> Executed {
         if fits {
             return Ok((reply, event));
@@ -407,7 +410,7 @@ impl State {
     }
 }
 
-/// A failed request can still have an effect.
+/// The result of executing a request. The error carries an event too, because a failed request can have side effects.
 type Executed = Result<(Reply, Event), Failed>;
 type Failed = (ClientError, Event);
 
@@ -418,7 +421,7 @@ impl From<ClientError> for Failed {
 }
 
 fn unsupported(why: impl ToString) -> Failed {
-    // The member stops before it could answer.
+    // No client sees this error: the member stops before it responds.
     (ClientError::Stopped, Event::Unsupported(why.to_string()))
 }
 

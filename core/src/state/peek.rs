@@ -1,20 +1,20 @@
-//! Peeks at log entries without decoding them: the key that an entry will probably look up, and the lease that it revokes.
+//! Peeks at log entries without decoding them, to find the key to prefetch or the lease that an entry revokes.
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-/// The numbers of the fields from an `InternalRaftRequest` to the key of a put, and to that of a transaction's first
-/// comparison.
+/// Protobuf field paths from an `InternalRaftRequest` to the key of a put, and to the key of a transaction's first
+/// compare.
 const WAYS: [&[u32]; 2] = [&[4, 1], &[6, 1, 3]];
 
-/// `request` may be any bytes. The result is only a hint.
+/// The key that applying `request` will probably look up. Only a prefetch hint, so `request` may be malformed.
 pub fn likely_key(request: &[u8]) -> Option<&[u8]> {
     WAYS.iter().find_map(|way| way.iter().try_fold(request, |message, number| field(message, *number)))
 }
 
-/// The field `lease_revoke` of an `InternalRaftRequest`.
+/// The field number of `lease_revoke` in `InternalRaftRequest`.
 const LEASE_REVOKE: u32 = 9;
 
-/// The lease that applying this request can revoke. Unlike [`likely_key`], it does not rely on the order of fields.
+/// The lease that applying this request can revoke. Unlike [`key_to_prefetch`], this does not rely on field order.
 pub fn revoked_lease(request: &[u8]) -> Option<i64> {
     let mut rest = request;
     loop {
@@ -26,7 +26,8 @@ pub fn revoked_lease(request: &[u8]) -> Option<i64> {
     }
 }
 
-/// The content of a field with a length. Encoders write fields in the order of their numbers.
+/// Returns the payload of a length-delimited field. Stops at a higher field number, because encoders write fields in
+/// ascending order.
 fn field(mut message: &[u8], number: u32) -> Option<&[u8]> {
     while !message.is_empty() {
         let (found, wire) = decode_key(&mut message).ok().filter(|(found, _)| *found <= number)?;

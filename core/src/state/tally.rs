@@ -1,5 +1,5 @@
-//! Counters of what one member has applied since it started, for metrics. Nothing decides by them or stores them, and
-//! members may differ in them.
+//! Metrics counters for the entries that a member has applied since it started. They affect no decision, are not
+//! persisted, and may differ between members.
 use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest, TxnResponse, request_op::Request,
     response_op::Response,
@@ -7,23 +7,23 @@ use detcd_proto::etcdserverpb::{
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Reads that writes make: previous pairs, compares, and ranges in transactions.
+    /// Reads done by write requests: previous key-value lookups, compares, and ranges in transactions.
     pub ranges: u64,
     pub puts: u64,
-    /// The length of all keys and values put, in bytes.
+    /// The total size of the keys and values of all puts, in bytes.
     pub put_bytes: u64,
     /// Delete requests, and keys deleted with their leases.
     pub deletes: u64,
-    /// Requests of more than one operation.
+    /// Requests that executed more than one operation.
     pub txns: u64,
     pub leases_granted: u64,
     pub leases_revoked: u64,
     /// Leases that were revoked because they expired; counted by the leader.
     pub leases_expired: u64,
-    /// Granted leases by TTL: the first bucket n with a TTL of at most 2^n seconds, or the last one.
+    /// Histogram of granted TTLs. Bucket n has an upper bound of 2^n seconds; the last bucket is unbounded.
     pub lease_ttls: [u64; LEASE_TTL_BOUNDS + 1],
     pub lease_ttl_secs: u64,
-    /// Applied entries by operation: failed and successful ones.
+    /// `[failed, succeeded]` counts of applied entries, indexed like [`OPERATIONS`].
     pub applied: [[u64; 2]; OPERATIONS.len()],
     /// Records removed by compactions.
     pub compacted_records: u64,
@@ -31,12 +31,12 @@ pub struct Tally {
     pub compactions: u64,
 }
 
-/// The number of bounded buckets: 1, 2, 4 … seconds.
+/// The number of finite buckets in the lease TTL histogram: 1, 2, 4 … seconds.
 pub const LEASE_TTL_BOUNDS: usize = 24;
 
 macro_rules! operations {
     ($($field:ident $name:literal)*) => {
-        /// The operations by etcd's names.
+        /// etcd's metric label for each request type.
         pub const OPERATIONS: &[&str] = &[$($name),*];
 
         /// The index of a request in [`OPERATIONS`].
@@ -77,7 +77,7 @@ operations! {
     downgrade_info_set "DowngradeInfoSet"
 }
 
-/// The counters before an entry is applied.
+/// Counter state captured before an entry is applied, to tell how many operations the entry executed.
 #[derive(Clone, Copy, Debug)]
 pub struct Begun {
     operation: Option<usize>,
@@ -140,7 +140,7 @@ impl Tally {
         }
     }
 
-    /// `deleted` is the number of keys deleted with the lease.
+    /// Counts a lease revocation. `deleted` is the number of keys deleted with the lease.
     pub fn revoked(&mut self, deleted: usize) {
         self.leases_revoked += 1;
         self.deletes += deleted as u64;
@@ -188,7 +188,7 @@ mod tests {
         let begun = tally.begin(&entry);
         tally.txn(&request, &response);
         tally.end(&begun, true);
-        // The compare, the pair before the put, and the range.
+        // The three ranges are the compare, the put's `prev_kv`, and the explicit range.
         assert_eq!((tally.ranges, tally.puts, tally.put_bytes, tally.deletes, tally.txns), (3, 1, 3, 1, 1));
         assert_eq!(tally.applied.iter().flatten().sum::<u64>(), 1);
     }

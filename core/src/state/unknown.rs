@@ -1,12 +1,12 @@
-//! Finds requests of later etcd versions in the log: decoding drops the fields that this version does not know.
+//! Detects requests from newer etcd versions in the log. Protobuf decoding would silently drop their unknown fields.
 use alloc::{format, string::String};
 use bytes::Buf;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
-/// These fields request nothing.
+/// The `id` and `header` fields of `InternalRaftRequest` are metadata, and do not select a request type.
 const ID: u32 = 1;
 const HEADER: u32 = 100;
-/// etcd's own tests write this field, which requests nothing.
+/// A no-op field that only etcd's tests write.
 const DOWNGRADE_VERSION_TEST: u32 = 9900;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum Content {
     Unknown(String),
 }
 
-/// Reads the tag of the first field that requests something. `request` is an encoded `InternalRaftRequest`.
+/// Classifies an encoded `InternalRaftRequest` by its first field that is not metadata.
 pub fn content(mut request: &[u8]) -> Content {
     while request.has_remaining() {
         let Ok((field, wire)) = decode_key(&mut request) else { break };

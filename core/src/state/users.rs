@@ -1,5 +1,5 @@
-//! Users, roles and permissions as the log changes them. The client's identity is in the entry's header, so every
-//! member decides alike. The permissions themselves are checked in [`auth`](crate::auth).
+//! Applies changes to users, roles and permissions. The client's identity is in the entry's header, so every member
+//! reaches the same decision. The permission checks are in [`auth`](crate::auth).
 use super::{Event, Executed, State, unsupported};
 use crate::{
     ClientError, Reply, SeededBug,
@@ -23,7 +23,7 @@ use detcd_proto::{
 };
 
 impl State {
-    /// Applies a request about users and roles. Any other request is unknown.
+    /// Applies an auth request. Any other request fails as unsupported.
     pub(super) fn auth(&mut self, origin: Origin, who: &Principal, request: InternalRaftRequest) -> Executed {
         let header = self.header();
         let (table, bugs) = (&mut self.auth, self.store.bugs);
@@ -104,8 +104,8 @@ impl State {
         }
     }
 
-    /// The proposing member has checked the password. The token ends with the index of the entry before this one, as
-    /// etcd's does since 3.5.3, so that mixed clusters agree on tokens.
+    /// Issues a token; the proposing member has already checked the password. The token ends with the previous entry's
+    /// index, as in etcd since 3.5.3, so that mixed clusters agree on tokens.
     fn authenticate(&mut self, index: u64, request: InternalAuthenticateRequest) -> Executed {
         if !self.auth.is_enabled() {
             return Err(ClientError::AuthNotEnabled)?;
@@ -148,7 +148,7 @@ impl State {
     }
 }
 
-/// The event that ends a user's tokens, unless a seeded bug forgets it.
+/// The event that invalidates a user's tokens, unless a seeded bug skips it.
 fn drop_tokens(user: String, is_forgotten: bool) -> Event {
     if is_forgotten { Event::None } else { Event::Tokens(TokenChange::Dropped { user }) }
 }
@@ -157,7 +157,7 @@ fn without_event(reply: Reply) -> Executed {
     Ok((reply, Event::None))
 }
 
-/// The other requests that need the role `root`, lists included.
+/// Whether this auth request always needs the `root` role: any change, and listing users or roles.
 fn changes_auth(request: &InternalRaftRequest) -> bool {
     request.auth_enable.is_some()
         || request.auth_disable.is_some()
@@ -178,7 +178,8 @@ fn names<'a>(names: impl Iterator<Item = &'a Bytes>) -> Vec<String> {
     names.map(|name| String::from_utf8_lossy(name).into_owned()).collect()
 }
 
-/// The log holds the hash as base64 of its text. Before etcd 3.5 it held the password itself.
+/// Returns the password hash to store. Log entries carry it in base64; before etcd 3.5 they carried the plaintext
+/// password.
 fn password_hash(user: &str, clear: &str, hashed: &str, origin: Origin) -> Result<Bytes, ClientError> {
     if !clear.is_empty() && hashed.is_empty() {
         return Ok(bcrypt::hash(clear, user, origin).into());
@@ -186,7 +187,7 @@ fn password_hash(user: &str, clear: &str, hashed: &str, origin: Origin) -> Resul
     Ok(base64::decode(hashed).ok_or(ClientError::NoPasswordUser)?.into())
 }
 
-/// The permission of the role `root`, whatever was granted to it.
+/// Read-write access to all keys, which the `root` role has regardless of its grants.
 fn all_keys() -> Permission {
     Permission {
         perm_type: permission::Type::Readwrite.into(),

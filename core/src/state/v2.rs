@@ -28,7 +28,7 @@ impl State {
         }
         match (request.method.as_str(), request.path.as_str()) {
             ("PUT", "/0/version") => self.set_cluster_version(request.val.clone()),
-            // Reads, and the v2 store's own expiry.
+            // Quorum reads and the v2 store's TTL expiry are no-ops here.
             ("QGET" | "SYNC", _) => Ok((Reply::Done, Event::None)),
             _ => Err(unsupported("it is a write of etcd's API before version 3")),
         }

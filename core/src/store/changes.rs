@@ -1,4 +1,4 @@
-//! Reads past changes from either tree, for watchers that catch up.
+//! Reads past changes, by revision or by key, for watchers that are catching up.
 use super::{
     Keyspace, Record,
     order::{At, ByKey, ByRevision},
@@ -7,15 +7,15 @@ use super::{
 use crate::{KeyRange, key::End};
 
 impl Keyspace {
-    /// The stored changes from this main and sub-revision on, in order. Callers skip those that are not
-    /// [`Keyspace::is_visible`].
+    /// Iterates over the stored changes in revision order, starting at `(main, sub)` revision `from`. Callers must
+    /// filter with [`Keyspace::is_visible`].
     pub fn log_from(&self, from: (i64, i64)) -> impl ExactSizeIterator<Item = &Record> {
         let changes = self.log.range(|change: &ByRevision| change.0.revision() < from, |_: &ByRevision| true);
         changes.map(|(change, ())| &change.0)
     }
 
-    /// The number of history entries to visit, and the stored changes of `range` from revision `from` on: by key, then by
-    /// revision.
+    /// Returns the number of history entries to visit, and the stored changes in `range` since revision `from`, ordered
+    /// by key, then revision.
     pub fn versions_from<'a>(
         &'a self,
         range: &KeyRange,
@@ -28,7 +28,7 @@ impl Keyspace {
         };
         let start = At { key: &range.start, revision: (from, i64::MIN) };
         let entries = self.history.range(start, within);
-        // A run that begins before `from` can reach beyond it.
+        // A run of folded versions that starts before `from` can contain later revisions too.
         let begun = self.entry_at(start).filter(|entry| within(entry));
         let records = move |entry: &'a ByKey| {
             let wanted = entry.revisions().filter(move |(main, _)| *main >= from);
@@ -37,7 +37,8 @@ impl Keyspace {
         (entries.len(), begun.into_iter().chain(entries.map(|(entry, _)| entry)).flat_map(records))
     }
 
-    /// Whether [`Keyspace::changes`] includes this stored change: a compaction may not have removed it yet.
+    /// Whether [`Keyspace::changes`] includes this record. Compacted records stay stored until they are physically
+    /// removed.
     pub fn is_visible(&self, change: &Record) -> bool {
         let revision = change.mod_revision();
         revision > self.compacted || revision == self.compacted && self.survives(change, self.compacted)

@@ -1,7 +1,8 @@
-//! Cold records: their heads are packed side by side in blocks, and their values are in the rows of a mapped file.
+//! Cold records: their headers are packed into blocks on the heap, and their values stay in the rows of an mmapped
+//! file.
 //!
-//! A block holds records in the order of their revisions, as the file does. The next file gets new blocks, which share
-//! the heads of the old ones. So a million records move without an allocation each, and never are in memory twice.
+//! A block holds records in revision order, like the file. The next file gets new blocks, which share the headers of
+//! the old blocks. So records move between files without an allocation each, and are never in memory twice.
 use super::{
     Keyspace, Record,
     head::{HEADS, Heads, HeadsBuilder, Meta, RowFacts, SharedKey},
@@ -13,17 +14,17 @@ use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, mem};
 
-/// A row of this length has so many pages that the system should read ahead.
+/// Rows of at least this length span enough pages to benefit from kernel readahead.
 const LONG_ROW: usize = 16 << 10;
-/// The place of a record that the file does not have.
+/// The row offset of a record that is not in the file.
 const ABSENT: u32 = u32::MAX;
 
-/// A file in memory that the system can drop and read again.
+/// An mmapped file, whose pages the kernel may evict and read again.
 #[derive(Clone, Debug, Default)]
 pub struct MappedFile {
-    /// For single rows. The system may read no more than is used.
+    /// The mapping for reading single rows, without readahead.
     pub at_random: Bytes,
-    /// The same bytes for reading from the beginning to the end. The system reads ahead.
+    /// A mapping of the same file for sequential scans, with kernel readahead.
     pub in_order: Bytes,
 }
 
@@ -36,13 +37,13 @@ impl From<Bytes> for MappedFile {
 pub(super) struct Block {
     pub heads: Heads,
     file: Arc<MappedFile>,
-    /// The offset in the file from which `places` count.
+    /// The file offset that `row_offsets` are relative to.
     base: usize,
-    /// The offset of each record's row, or [`ABSENT`].
+    /// The offset of each record's row, or [`ABSENT_ROW`].
     places: Box<[u32]>,
-    /// The revision of the first record that is not absent.
+    /// The revision of the block's first record that has a row in the file.
     first: (i64, i64),
-    /// For seeded bugs: rows are not verified.
+    /// Seeded bugs only: skip verifying row checksums.
     pub is_trusted: bool,
 }
 
@@ -83,22 +84,23 @@ impl Block {
     }
 }
 
-/// Makes the blocks of a file while it is written or read. Takes the records in the order of their revisions.
+/// Builds the blocks of cold records for a file while it is written or read. Records must be added in revision order.
 #[derive(Default)]
 pub struct Packer {
-    /// Small values become cold, too.
+    /// Whether records with small values become cold too.
     takes_all: bool,
     bugs: SeededBugs,
-    /// They have no file yet.
+    /// Completed blocks. `finish` attaches the mmapped file to them.
     blocks: Vec<Block>,
     no_file: Arc<MappedFile>,
-    /// The block that is being filled: heads, and the offset of each row.
+    /// The headers of the block being built. `pending_offsets` has their row offsets.
     heads: HeadsBuilder,
     open: Vec<u64>,
     pub(super) keys: SharedKeys,
-    /// The keyspace of the records, in which earlier revisions of their keys are found.
+    /// The keyspace in which to look up earlier revisions of a key, to share the key's allocation.
     keyspace: Option<Keyspace>,
-    /// Cold records that follow each other in one old block, with their numbers there and their new offsets.
+    /// The old block of the current run of consecutive cold records. `run` has each record's index in that block and
+    /// its new file offset.
     old: Option<Arc<Block>>,
     run: Vec<(u8, u64)>,
     records: usize,
@@ -111,7 +113,7 @@ impl fmt::Debug for Packer {
 }
 
 impl Packer {
-    /// Unless it `takes_all`, hot records with small values stay as they are.
+    /// Unless `packs_small_values` is set, records with small values stay on the heap.
     pub fn new(takes_all: bool) -> Packer {
         Packer { takes_all, ..Packer::default() }
     }
@@ -129,7 +131,7 @@ impl Packer {
         self.takes_all || value_len >= LARGE
     }
 
-    /// The file has this row of the record at this offset.
+    /// Adds a record whose encoded `row` is at `offset` in the file.
     pub fn add(&mut self, record: &Record, row: &[u8], offset: u64) {
         if let Some((block, _, nth)) = record.in_block() {
             if self.old.as_ref().is_none_or(|old| !old.heads.is_clone_of(&block.heads)) {
@@ -162,7 +164,7 @@ impl Packer {
     }
 
     fn begin_head(&mut self, offset: u64) {
-        // The pages of a file that etcd wrote are in any order.
+        // Row offsets must fit in 32 bits, and in a file written by etcd consecutive rows can be far apart.
         let is_near = self.open.first().is_none_or(|first| offset.abs_diff(*first) < u64::from(ABSENT / 2));
         if self.heads.is_full() || !is_near {
             self.close();
@@ -177,7 +179,8 @@ impl Packer {
         self.push(heads, base, places);
     }
 
-    /// Shares the heads of the old block if most of them are still needed, else copies those.
+    /// Flushes the run of records from one old block. Shares that block's headers if most are still needed, and
+    /// otherwise copies the needed headers.
     fn end_run(&mut self) {
         let Some(old) = self.old.take() else { return };
         let mut run = mem::take(&mut self.run);
@@ -213,13 +216,13 @@ impl Packer {
     fn push(&mut self, heads: Heads, base: u64, places: Box<[u32]>) {
         let first = places.iter().position(|place| *place != ABSENT).expect("a block has a record");
         let first = heads.at(heads.starts()[first]).revision();
-        // A file with such an offset cannot be mapped.
+        // Saturating is safe: a file whose offsets overflow `usize` cannot be mmapped.
         let base = usize::try_from(base).unwrap_or(usize::MAX);
         let file = self.no_file.clone();
         self.blocks.push(Block { heads, file, base, places, first, is_trusted: false });
     }
 
-    /// The records, with their values in this file.
+    /// Attaches the mmapped `file` that holds the values, and returns the cold records.
     pub fn finish(mut self, file: MappedFile) -> ColdRecords {
         self.end_run();
         self.close();
@@ -236,7 +239,7 @@ impl Packer {
     }
 }
 
-/// The cold records of one file.
+/// The records whose values are in one mmapped file.
 #[derive(Clone, Default)]
 pub struct ColdRecords {
     blocks: Vec<Arc<Block>>,
@@ -252,7 +255,7 @@ impl fmt::Debug for ColdRecords {
 }
 
 impl ColdRecords {
-    /// Stands for so many records in a replay, which keeps all values on the heap.
+    /// A placeholder for `len` records in a replay, which keeps all values on the heap.
     pub(crate) fn absent(len: usize) -> ColdRecords {
         ColdRecords { len, ..ColdRecords::default() }
     }
@@ -265,7 +268,7 @@ impl ColdRecords {
         self.len == 0
     }
 
-    /// The revisions of the first and the last record, or of an absent one behind it.
+    /// The first and last revision in the blocks. The last may belong to a record that is absent from the file.
     pub(super) fn span(&self) -> Option<[(i64, i64); 2]> {
         let last = self.blocks.last()?;
         Some([*self.firsts.first()?, last.revision_at(*last.heads.starts().last()?)])
@@ -275,9 +278,9 @@ impl ColdRecords {
         self.blocks.iter().flat_map(|block| (0..block.places.len()).filter_map(|nth| block.record(nth)))
     }
 
-    /// The same record with its value in this file.
+    /// Returns the copy of `record` whose value is in this file, if there is one.
     pub(super) fn equal_to(&self, record: &Record) -> Option<Record> {
-        // The head of a cold record is far away in memory, and mostly not needed.
+        // Fast path for shared headers: avoid reading the record's header, which would likely miss the CPU cache.
         if let Some((old, at, nth)) = record.in_block()
             && let Some(new) = self.block_of(old.first).filter(|new| new.heads.is_clone_of(&old.heads))
             && new.places[usize::from(nth)] != ABSENT
@@ -292,7 +295,8 @@ impl ColdRecords {
         self.blocks.get(self.firsts.partition_point(|first| *first <= revision).checked_sub(1)?)
     }
 
-    /// For seeded bugs: rows are not verified. Records that `is_left` rejects pass their rows on to the next ones.
+    /// Seeded bugs only: disables row checksums. The rows of records that fail `is_retained` are wrongly assigned to
+    /// the following records.
     pub(super) fn trust(&mut self, is_left: impl Fn((i64, i64)) -> bool) {
         for block in self.blocks.iter_mut().filter_map(Arc::get_mut) {
             block.is_trusted = true;

@@ -1,7 +1,7 @@
-//! Compaction: the bound moves at once, the records that it covers are removed in slices.
+//! Compaction: the compaction revision advances immediately, and the compacted records are removed in batches.
 //!
-//! A slice visits a bounded number of records, hashes them and removes those that do not survive. Clients can read
-//! what the bound allows, however far the removal has come, so each member removes records at its own pace.
+//! A batch visits a bounded number of records, hashes them, and removes the obsolete records. Reads depend only on the
+//! compaction revision, so each member can remove records at its own pace.
 use super::{
     Keyspace, Record, Store,
     compactions::{Compactions, Job},
@@ -16,8 +16,8 @@ use alloc::{sync::Arc, vec::Vec};
 const BYTES_PER_VISIT: usize = 4096;
 
 impl Store {
-    /// Makes everything below this revision unreadable. [`ClientError::Compacted`] if it is not above the last bound,
-    /// [`ClientError::FutureRev`] if it is above the current revision.
+    /// Makes all revisions below `revision` unreadable. Fails with [`ClientError::Compacted`] unless it is above the
+    /// last compaction revision, and with [`ClientError::FutureRev`] if it is above the current revision.
     pub fn compact(&mut self, revision: i64) -> Result<(), ClientError> {
         let keyspace = &mut self.keyspace;
         if revision <= keyspace.compacted {
@@ -32,7 +32,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether records are waiting to be removed.
+    /// Whether compacted records are still waiting to be removed.
     pub fn is_compacting(&self) -> bool {
         !self.keyspace.compactions.pending.is_empty()
     }
@@ -41,29 +41,30 @@ impl Store {
         self.keyspace.compacted_physically()
     }
 
-    /// For [`SeededBug::CompactionForgottenAtRestart`]: the records of unfinished compactions stay.
+    /// For [`SeededBug::CompactionForgottenAtRestart`]: drops unfinished compactions, so their records are not removed.
     pub(crate) fn forget_compactions(&mut self) {
         Arc::make_mut(&mut self.keyspace.compactions).pending.clear();
     }
 
-    /// Visits at most `budget` records, or fewer with large values; true once none is left to remove.
+    /// Compacts a batch of at most `budget` records, fewer if values are large. Returns true once no compaction is
+    /// pending.
     pub fn compact_step(&mut self, budget: usize) -> bool {
         self.compact_jointly(budget, usize::MAX);
         !self.is_compacting()
     }
 
-    /// Like [`Store::compact_step`]. At most `joined_max` of the compactions that wait begin together. They share one
-    /// walk over the records: however often clients compact, no more than one other walk is left to do. Returns what the
-    /// end of a walk leaves of the budget.
+    /// Like [`Store::compact_step`], but up to `merged_max` pending compactions share one scan of the records. So
+    /// however often clients compact, at most one more scan is outstanding. Returns the unused budget if the scan
+    /// finishes, else 0.
     pub fn compact_jointly(&mut self, budget: usize, joined_max: usize) -> usize {
         let keyspace = &mut self.keyspace;
         let Compactions { pending, hashes_max, .. } = &*keyspace.compactions;
         let Some(Job { next, .. }) = pending.front() else { return budget };
-        // Compactions that came since the walk began are still at its start.
+        // Compactions requested after this scan began cannot join it: their cursors are still at the start.
         let joined = pending.iter().take_while(|job| job.next == *next).take(joined_max);
         let (mut jobs, mut next): (Vec<Job>, _) = (joined.cloned().collect(), *next);
         let bound = jobs.last().map_or(keyspace.compacted, |job| job.bound);
-        // The hashes of earlier compactions would be forgotten at once.
+        // Hash only the last `hashes_max` compactions: earlier hashes would be evicted immediately.
         let unhashed = jobs.len().saturating_sub(*hashes_max);
         let rest = keyspace.log.range(
             |change: &ByRevision| change.0.revision() < next,
@@ -85,7 +86,7 @@ impl Store {
                 keyspace.fetch_keys(slice[nth..].iter().map(Record::key));
             }
             let survives = keyspace.survives(record, bound);
-            // The search for the last bound is not repeated: it takes most of the time.
+            // Reuse `survives` for the newest compaction, because its tree lookup dominates the cost.
             let is_hashed = |job: &Job| match job.bound == bound {
                 true => record.mod_revision() > job.previous || survives && !record.is_tombstone(),
                 false => keyspace.is_hashed_by_compaction(record, job.previous, job.bound),
@@ -122,7 +123,7 @@ impl Store {
 }
 
 impl Record {
-    /// The part of a compaction's budget that this record takes.
+    /// The cost of this record against a compaction's budget, in record visits.
     pub fn visits(&self) -> usize {
         Record::visits_for(self.value_len())
     }
@@ -133,7 +134,7 @@ impl Record {
 }
 
 impl Keyspace {
-    /// The bound of the last compaction whose records are all removed, -1 before the first.
+    /// The revision of the last compaction whose records are all removed, or -1 if there is none.
     pub fn compacted_physically(&self) -> i64 {
         self.compactions.pending.front().map_or(self.compacted, |job| job.previous)
     }

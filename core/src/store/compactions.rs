@@ -1,5 +1,4 @@
-//! The compactions that a keyspace knows of: those that still have records to remove, and the hashes of finished
-//! ones.
+//! A keyspace's pending compactions, and the hashes of its finished compactions.
 use super::Record;
 use crate::{Limits, crc32c};
 use alloc::{collections::VecDeque, vec::Vec};
@@ -25,13 +24,13 @@ impl Default for Compactions {
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub bound: i64,
-    /// The bound of the compaction before, -1 for none.
+    /// The revision of the previous compaction, or -1 if there is none.
     pub previous: i64,
-    /// Every change before this revision was visited.
+    /// The scan's cursor: every change before this revision has been visited.
     pub next: (i64, i64),
-    /// The hash so far.
+    /// The running hash of the records visited so far.
     pub sum: Sum,
-    /// No record was removed before `sum` saw it, so the hash is worth keeping.
+    /// Whether every removed record was hashed first. Otherwise the hash is discarded.
     pub is_whole: bool,
 }
 
@@ -40,7 +39,7 @@ impl Job {
         Job { bound, previous, next: (i64::MIN, i64::MIN), sum: Sum::of_bucket(), is_whole: true }
     }
 
-    /// A compaction that a restart interrupted, after an unknown part of its work.
+    /// Resumes a compaction that a restart interrupted. Its progress is unknown, so it yields no hash.
     pub fn resumed(bound: i64, previous: i64) -> Job {
         Job { is_whole: false, ..Job::new(bound, previous) }
     }
@@ -50,11 +49,11 @@ impl Job {
     }
 }
 
-/// The answer of HashKV.
+/// The result of a HashKV request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyspaceHash {
     pub hash: u32,
-    /// The compaction bound at the time, -1 before the first compaction.
+    /// The compaction revision when the hash was computed, or -1 before the first compaction.
     pub compact_revision: i64,
     pub hash_revision: i64,
 }
@@ -64,12 +63,13 @@ pub struct KeyspaceHash {
 pub(super) struct Sum(pub u32);
 
 impl Sum {
-    /// The bucket's name comes before its rows.
+    /// The initial checksum: etcd hashes the bucket's name before its rows.
     pub fn of_bucket() -> Sum {
         Sum(crc32c::of(b"key"))
     }
 
-    /// Reads no cold value: the checksum of its row is enough, and the disk would hold up the caller.
+    /// Adds a record to the checksum. For a cold record it combines the stored row checksum, because reading the value
+    /// could block on the disk.
     pub fn feed(&mut self, record: &Record, scratch: &mut Vec<u8>) {
         scratch.clear();
         record.stored_key(scratch);

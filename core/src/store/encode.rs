@@ -1,4 +1,5 @@
-//! Writes records as clients see them, without a message in between: the same bytes as those of [`Record::to_kv`].
+//! Encodes records directly as protobuf `KeyValue`s. The bytes equal the encoding of [`Record::to_kv`], without
+//! building that message.
 use super::Record;
 use crate::varint;
 use alloc::vec::Vec;
@@ -8,23 +9,24 @@ use prost::encoding::encoded_len_varint;
 const NUMBER: u8 = 0;
 const LENGTH_DELIMITED: u8 = 2;
 
-/// A pair that is ready to be written as a field of another message.
+/// A `KeyValue` that is ready to be written as a field of another protobuf message.
 pub struct EncodedKv<'a> {
     value: &'a [u8],
     around: Around<'a>,
-    /// The length of the message.
+    /// The length of the encoded `KeyValue`, in bytes.
     len: usize,
 }
 
-/// All of a message but the bytes of the value.
+/// The parts of an encoded `KeyValue` that surround the value's bytes.
 enum Around<'a> {
-    /// `value_at`: the value's place in `numbers`.
+    /// Freshly encoded fields. The value belongs at offset `value_at` of `numbers`.
     Fields { key: &'a [u8], numbers: Numbers, value_at: usize },
-    /// The row of a cold record is the message.
+    /// The bytes before and after the value in a cold record's row, which is already an encoded `KeyValue`.
     Row { before: &'a [u8], behind: &'a [u8] },
 }
 
-/// Five numbers of at most 11 bytes, and the length of the value.
+/// A stack buffer for a `KeyValue`'s integer fields and its value's length prefix: five varints of at most 11 bytes
+/// with their tags.
 struct Numbers {
     bytes: [u8; 64],
     len: usize,
@@ -58,7 +60,7 @@ pub fn field_len(len: usize) -> usize {
 }
 
 impl<'a> EncodedKv<'a> {
-    /// `keys_only`: without the value.
+    /// Prepares `record` for encoding. `keys_only` omits the value.
     pub fn new(record: &'a Record, keys_only: bool) -> EncodedKv<'a> {
         if !keys_only && let Some(row) = record.row(false) {
             let around =
@@ -82,12 +84,13 @@ impl<'a> EncodedKv<'a> {
         EncodedKv { value, around: Around::Fields { key, numbers, value_at }, len }
     }
 
-    /// The length of the whole field.
+    /// The encoded length in bytes, including the field's tag and length prefix.
     pub fn field_len(&self) -> usize {
         field_len(self.len)
     }
 
-    /// Appends the pair as this field. `value` appends the value, or puts it elsewhere.
+    /// Appends the `KeyValue` as protobuf field number `field`. The `value` callback appends the value's bytes, or
+    /// stores them elsewhere.
     pub fn write(&self, field: u8, into: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>, &[u8])) {
         into.push(field << 3 | LENGTH_DELIMITED);
         varint::append(self.len as u64, into);

@@ -1,50 +1,51 @@
-//! The heap memory of a keyspace, estimated from counters that every change keeps up to date.
+//! Estimates a keyspace's heap usage from counters that every change keeps up to date.
 //!
-//! It depends on where this member has its values, so nothing replicated or replayed may depend on it.
-//! `core/tests/footprint.rs` compares the constants with the allocator's count.
+//! The estimate depends on which values this member keeps on the heap, so nothing replicated or replayed may depend on
+//! it. `core/tests/footprint.rs` checks the constants against the allocator's count.
 use super::{Keyspace, Record, head::Meta, run::Run};
 
-/// An entry of the log with its share of the nodes, which are full.
+/// Heap bytes per change log entry, including its share of the tree's nodes, which are full.
 const LOG_ENTRY: u64 = 21;
-/// The same in the history, whose nodes are at least half full.
+/// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
 pub(super) const HISTORY_ENTRY: u64 = 36;
-/// A cold head beside its key, with its place and its share of the block.
+/// Heap bytes per cold record header, with its row offset and its share of the block, but without its key.
 const HEAD: u64 = 26;
 const TOMBSTONE_HEAD: u64 = 14;
-/// The size of a hot record beyond its value and a cold head.
+/// The extra heap bytes of a hot record over a cold record, excluding the value.
 const HOT: u64 = 40;
-/// The header of a shared key, and the pointer to it.
+/// The allocation overhead of a shared key. Each reference to the key adds `POINTER_BYTES`.
 const SHARED_KEY: u64 = 24;
 const POINTER: u64 = 8;
-/// The header of a run, and the gaps that its fold leaves in the nodes of the history.
+/// The overhead of a run of folded versions: its allocation header, and the gaps that folding leaves in tree nodes.
 const RUN: u64 = 64;
-/// A key in the set of its lease, beside its bytes.
+/// Heap bytes for attaching a key to a lease, excluding the key itself.
 const ATTACHMENT: u64 = 80;
-/// A [`Change`](super::Change) in a state update.
+/// The size of a [`Change`](super::Change) in a state update.
 const CHANGE: u64 = 32;
-/// A tombstone in an image, beside its key.
+/// The size of a tombstone in a bbolt file, excluding its key.
 const TOMBSTONE_ROW: u64 = 38;
 
-/// All sizes are in bytes.
+/// Running counters of a keyspace's heap usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Footprint {
-    /// The records of the log as if they were cold, and the part of it that tombstones take.
+    /// The size of all records, counted as if they were cold. `tombstone_bytes` is the tombstones' share.
     heads: u64,
     tombstones: u64,
-    /// The size of hot records beyond that.
+    /// The values and extra overhead of hot records, on top of `header_bytes`.
     values: u64,
     pub runs: u64,
-    /// The keys of the newest state: all, those that are shared, and those in leases.
+    /// The total length of all live keys. The next two fields count the live keys that are shared or attached to a
+    /// lease.
     live_keys: u64,
     shared_keys: u64,
     attachments: u64,
-    /// The heads of all cold records that were ever removed. Their blocks stay until the next checkpoint.
+    /// The cumulative header size of removed cold records. Their blocks stay allocated until the next checkpoint.
     pub removed: u64,
-    /// The estimate by which recordings of layouts 3 to 5 raise NOSPACE.
+    /// The index size estimate that decides NOSPACE when replaying recordings of layouts 3 to 5.
     pub old_index: u64,
 }
 
-/// The facts about a record that decide its memory.
+/// The properties of a record that determine its memory usage.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
     pub key_len: usize,
@@ -73,7 +74,8 @@ impl Shape {
         super::record::stored_len(self.key_len, self.meta, self.value_len)
     }
 
-    /// A shared key is charged to the last version: the live pair, or its tombstone.
+    /// The heap size of the record's header. A shared key is charged to its last version: the live record or the
+    /// tombstone.
     pub fn head_bytes(&self) -> u64 {
         let (key, lease) = (self.key_len as u64, if self.meta.lease == 0 { 0 } else { 8 });
         match (self.meta.version, self.has_shared_key) {
@@ -98,7 +100,7 @@ pub(super) const PLUS: Sign = |counter, bytes| *counter += bytes;
 pub(super) const MINUS: Sign = |counter, bytes| *counter -= bytes;
 
 impl Footprint {
-    /// Counts a record of the log.
+    /// Adds or subtracts the memory of one change log record.
     #[inline]
     pub fn count(&mut self, sign: Sign, shape: &Shape) {
         let key = shape.key_len as u64;
@@ -112,7 +114,7 @@ impl Footprint {
         sign(&mut self.old_index, 88 + key + if shape.meta.lease == 0 { 0 } else { 64 + key });
     }
 
-    /// Counts a live version of the history.
+    /// Adds or subtracts the extra memory that is charged to a key's live version.
     #[inline]
     pub fn count_live(&mut self, sign: Sign, shape: &Shape) {
         let key = shape.key_len as u64;
@@ -125,12 +127,12 @@ impl Footprint {
         }
     }
 
-    /// For a loader, which does not know yet which version is the last.
+    /// Charges a shared key during loading, when the key's last version is not known yet.
     pub fn add_shared_key(&mut self, len: usize) {
         self.shared_keys += SHARED_KEY + len as u64;
     }
 
-    /// For a keyspace with these numbers of records, history entries and live keys.
+    /// Estimates the heap usage of a keyspace with the given numbers of records, history entries and live keys.
     pub fn heap(&self, records: usize, entries: usize, keys: usize) -> Heap {
         let (log, history) = (records as u64 * LOG_ENTRY, entries as u64 * HISTORY_ENTRY);
         Heap {
@@ -138,7 +140,7 @@ impl Footprint {
             values: self.values,
             trees: log + history,
             tombstones: self.tombstones,
-            // Views keep the old history until the delete ends.
+            // Count the history tree again: views keep its old copy alive until the delete finishes.
             deletion: self.live_keys
                 + keys as u64 * (TOMBSTONE_HEAD + LOG_ENTRY + HISTORY_ENTRY + CHANGE)
                 + history,
@@ -146,23 +148,23 @@ impl Footprint {
     }
 }
 
-/// The heap memory of a state, in bytes.
+/// The estimated heap usage of the replicated state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heap {
-    /// Keys, revisions and leases: what stays when all values are in files.
+    /// Memory for keys, revisions and leases, which stays on the heap even when all values are in files.
     pub index: u64,
-    /// The values that no file has.
+    /// Memory for values that have not moved to a file.
     pub values: u64,
-    /// The part of `index` that writes and relocations copy while a view holds it.
+    /// The tree nodes' share of `index_bytes`. Writes and relocations copy these nodes while a view holds them.
     pub trees: u64,
-    /// The part of `index` that tombstones take.
+    /// The tombstones' share of `index_bytes`.
     pub tombstones: u64,
     /// The additional memory for deleting every key in one revision.
     pub deletion: u64,
 }
 
 impl Heap {
-    /// Adds leases, with the deadlines that a leader has for them.
+    /// Adds the memory of `leases` leases, including the expiry deadlines that a leader tracks.
     pub fn with_leases(self, leases: usize) -> Heap {
         const LEASE: u64 = 440;
         const LEASE_ENTRY: u64 = 64;
@@ -177,7 +179,8 @@ impl Keyspace {
         self.footprint.heap(self.log.len(), self.history.len(), self.len())
     }
 
-    /// Grows by the heads that compactions remove, in bytes. Only a checkpoint is certain to free them.
+    /// The cumulative size of the record headers that compactions have removed. Only a checkpoint is certain to free
+    /// them.
     pub fn removed_head_bytes(&self) -> u64 {
         self.footprint.removed
     }
@@ -191,7 +194,7 @@ impl Keyspace {
         self.footprint.old_index
     }
 
-    /// Whether the counters equal a count from scratch.
+    /// Whether the incremental memory counters match a full recount.
     #[cfg(test)]
     pub(crate) fn has_exact_footprint(&self) -> bool {
         let mut counted = Footprint { removed: self.footprint.removed, ..Footprint::default() };

@@ -1,17 +1,17 @@
-//! HashKV: one number for everything up to a revision, equal to the one that an etcd member computes.
+//! HashKV: a hash of the keyspace up to a revision, identical to the hash that etcd computes.
 use super::{Keyspace, KeyspaceHash, Record, compactions::Sum, order::ByRevision};
 use crate::{ClientError, KeyRange, SeededBug};
 use alloc::vec::Vec;
 
-/// Walks the log of one frozen state in slices and hashes it.
+/// Hashes an immutable keyspace incrementally, scanning its change log in batches.
 #[derive(Debug)]
 pub struct Hashing {
     keyspace: Keyspace,
-    /// Selects the records to hash; `None` if the hash is known.
+    /// Selects the records to hash. `None` if a finished compaction has already computed the hash.
     rule: Option<Rule>,
-    /// Every change before this revision was visited.
+    /// The scan's cursor: every change before this revision has been visited.
     next: (i64, i64),
-    /// The sum so far is in `hash`.
+    /// The result so far; `result.hash` is the running checksum.
     result: KeyspaceHash,
     scratch: Vec<u8>,
 }
@@ -19,21 +19,21 @@ pub struct Hashing {
 /// Selects the changes that the hash covers.
 #[derive(Debug)]
 enum Rule {
-    /// The changes of one compaction, removed ones included.
+    /// The changes that one compaction covers, including the changes that it removes.
     Compaction { previous: i64, bound: i64 },
-    /// Everything above the bound, and the pairs of revision `at` below it.
+    /// All changes above the compaction revision `bound`, plus the older records that are live at revision `at`.
     Pairs { bound: i64, at: i64 },
-    /// No key has a value. etcd then hashes whatever its compaction has not removed yet; this is what remains in the
-    /// end.
+    /// Used if no key is live. etcd then hashes whatever its compaction has not removed yet; this variant selects the
+    /// records that remain once the compaction finishes.
     Survivors { bound: i64 },
 }
 
 impl Hashing {
-    /// Hashes everything up to this revision; 0 means the newest. [`ClientError::Compacted`] or
-    /// [`ClientError::FutureRev`] if that revision cannot be read.
+    /// Prepares to hash everything up to `revision`; 0 means the current revision. Fails with
+    /// [`ClientError::Compacted`] or [`ClientError::FutureRev`] if the revision is not readable.
     ///
-    /// At the bound of one of the last compactions, the hash is that of the changes which the compaction covered,
-    /// whether they are removed yet or not.
+    /// At the revision of a recent compaction, the hash covers the changes that the compaction covered, whether or not
+    /// they have been removed yet.
     pub fn new(keyspace: Keyspace, revision: i64) -> Result<Hashing, ClientError> {
         let start = (i64::MIN, i64::MIN);
         let compactions = keyspace.compactions.clone();
@@ -64,7 +64,7 @@ impl Hashing {
         Hashing { keyspace, rule, next, result, scratch: Vec::new() }
     }
 
-    /// Visits at most `budget` changes; the hash once none is left.
+    /// Hashes at most `budget` more changes. Returns the hash once the scan is complete.
     pub fn step(&mut self, budget: usize) -> Option<KeyspaceHash> {
         let Hashing { keyspace, rule, next, result, scratch } = self;
         let Some(rule) = rule else { return Some(*result) };
@@ -101,8 +101,8 @@ impl Rule {
 }
 
 impl Keyspace {
-    /// Whether no key has a value at this readable revision. As in etcd, a hash there depends on whether the
-    /// compaction at that revision was applied before, so equal members may differ in it for a while.
+    /// Whether no key is live at this readable revision. As in etcd, the hash at such a revision depends on whether its
+    /// compaction has been applied, so consistent members may temporarily report different hashes.
     pub fn is_bare_at(&self, revision: i64) -> bool {
         revision < 0 || self.count(&KeyRange::all(), revision) == 0
     }
@@ -117,18 +117,18 @@ impl Keyspace {
         &self.compactions.hashes
     }
 
-    /// Runs [`Hashing`] to its end. Walks the whole log: not for the core's loop.
+    /// Runs a [`KeyspaceHasher`] to completion. It scans every record, so do not call it in the core's event loop.
     pub fn hash_kv(&self, revision: i64) -> Result<KeyspaceHash, ClientError> {
         let hash = Hashing::new(self.clone(), revision)?.step(usize::MAX);
         Ok(hash.expect("the budget covers every change"))
     }
 
-    /// Whether the hash of a compaction covers this record, which is not above the compaction's bound.
+    /// Whether the hash of a compaction at revision `bound` covers this record, which must not be newer than `bound`.
     pub(super) fn is_hashed_by_compaction(&self, record: &Record, previous: i64, bound: i64) -> bool {
         record.mod_revision() > previous || self.is_pair_at(record, bound)
     }
 
-    /// Whether the record is the value of its key at this revision.
+    /// Whether the record is the live version of its key at revision `at`.
     fn is_pair_at(&self, record: &Record, at: i64) -> bool {
         !record.is_tombstone()
             && self.version_at(record.key(), at).is_some_and(|newest| newest.revision() == record.revision())

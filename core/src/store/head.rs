@@ -1,53 +1,57 @@
-//! The head of a record: all of it but the value. It always stays in memory.
+//! A record's header: everything but the value. Headers always stay in memory.
 //!
-//! A hot head has fixed fields, little-endian: key length (4 bytes), key, sub-revision (4), and main revision, version,
-//! creation and lease (8 each).
+//! A hot header has fixed-width little-endian fields: key length (4 bytes), key, sub-revision (4), then main revision,
+//! version, create revision and lease (8 each).
 //!
-//! Cold heads are packed in [`Heads`]. Each begins with a tag byte:
+//! Cold headers are stored in [`PackedHeaders`]. Each begins with a tag byte:
 //!
 //! | tag | key |
 //! |---|---|
-//! | below 127 | follows, and has this length |
-//! | 127 | follows its length, which has 4 bytes |
+//! | below 127 | inline; the tag is its length |
+//! | 127 | inline, after a 4-byte length |
 //! | 128 + n | the n-th shared key |
 //!
-//! Varints follow: the main revision relative to the first head's, sub-revision, version. A tombstone ends there. A pair
-//! continues with value length, row length minus value length, creation, lease, and its row's checksum (4 bytes).
+//! Varints follow: the main revision relative to the first header's, sub-revision, version. A tombstone ends there. A
+//! put continues with value length, row length minus value length, create revision, lease, and its row's checksum (4
+//! bytes).
 use crate::varint;
 use alloc::{boxed::Box, vec::Vec};
 use triomphe::ThinArc;
 
-/// The numbers of a record. A tombstone has only its revision.
+/// A record's MVCC metadata. A tombstone sets only `main` and `sub`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Meta {
     pub main: i64,
     pub sub: i64,
     pub create_revision: i64,
-    /// Counted from 1.
+    /// The key's version, starting at 1. It is 0 in a tombstone.
     pub version: i64,
     pub lease: i64,
 }
 
-/// One allocation for all revisions of a key.
+/// A reference-counted key, so that all its revisions share one allocation.
 pub(super) type SharedKey = ThinArc<(), u8>;
 
-/// The bytes of a hot head beside its key.
+/// The size of a hot record's header, excluding the key.
 pub(super) const HOT_BYTES: usize = 4 + 4 + 4 * 8;
-/// The heads of a full [`Heads`]. With fewer, its own memory counts; with more, a few survivors keep more heads.
+/// The capacity of [`PackedHeaders`]. Smaller blocks have more overhead per header; in larger blocks, a few surviving
+/// records pin more dead headers.
 pub(super) const HEADS: usize = 128;
 const LONG_KEY: u8 = 127;
 const SHARED_KEY: u8 = 128;
 
-/// A head whose key is found. Searches spend much of their time here, so the numbers are decoded on demand.
+/// A record header of which only the key is parsed. The metadata is decoded on demand, because searches spend much of
+/// their time here.
 #[derive(Clone, Copy)]
 pub(super) struct Head<'a> {
     pub key: &'a [u8],
     numbers: &'a [u8],
-    /// The revision from which a cold head counts.
+    /// The revision that a cold header's main revision is relative to. `None` for a hot header.
     base: Option<i64>,
 }
 
-/// The description of a row in a file: the pair as etcd's backend stores it. Zeros for a hot record or a tombstone.
+/// The checksum and lengths of a record's row in a file: its `KeyValue` as etcd's backend stores it. All zero for a hot
+/// record or a tombstone.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RowFacts {
     pub sum: u32,
@@ -56,7 +60,7 @@ pub(super) struct RowFacts {
 }
 
 impl<'a> Head<'a> {
-    /// `bytes` begin with a hot head.
+    /// Parses the hot record header at the start of `bytes`.
     #[inline]
     pub fn hot(bytes: &'a [u8]) -> Head<'a> {
         let (len, rest) = bytes.split_first_chunk().expect("the length of the key comes first");
@@ -64,7 +68,7 @@ impl<'a> Head<'a> {
         Head { key, numbers, base: None }
     }
 
-    /// Main and sub-revision.
+    /// The record's `(main, sub)` revision.
     #[inline]
     pub fn revision(mut self) -> (i64, i64) {
         self.take_revision()
@@ -134,17 +138,18 @@ fn key_len(key: &[u8]) -> [u8; 4] {
     u32::try_from(key.len()).expect("a request is far smaller than 4 GiB").to_le_bytes()
 }
 
-/// Cold heads in the order of their revisions. Cloning shares them.
+/// The headers of a block of cold records, in revision order. Clones share the allocation.
 #[derive(Clone)]
 pub(super) struct Heads {
     pub bytes: triomphe::Arc<[u8]>,
-    /// The main revision of the first head.
+    /// The main revision of the first header.
     pub base: i64,
-    /// The offset of each head, behind the shared keys.
+    /// The shared keys, followed by each header's offset in `bytes`.
     index: ThinArc<Box<[SharedKey]>, u16>,
-    /// One bit for each head whose key is shared.
+    /// One bit per header, set if its key is shared.
     shared: [u64; HEADS / 64],
-    /// Each head has the next main revision. That is usual until a compaction.
+    /// Whether the headers have consecutive main revisions, so a lookup can index directly. Usually true until a
+    /// compaction.
     pub is_dense: bool,
 }
 
@@ -164,7 +169,7 @@ impl Heads {
         &self.index.slice
     }
 
-    /// Reads no head.
+    /// Whether the `nth` record's key is shared. Uses the bitmap, to avoid reading the header.
     pub fn has_shared_key(&self, nth: usize) -> bool {
         self.shared[nth / 64] >> (nth % 64) & 1 == 1
     }
@@ -178,7 +183,7 @@ impl Heads {
     }
 }
 
-/// [`Heads`] that are being filled.
+/// Builds [`PackedHeaders`], one record at a time.
 #[derive(Default)]
 pub(super) struct HeadsBuilder {
     bytes: Vec<u8>,
@@ -194,7 +199,8 @@ impl HeadsBuilder {
         self.starts.len() == HEADS || u16::try_from(self.bytes.len()).is_err()
     }
 
-    /// `shared` equals `key`, and is stored in its place.
+    /// Appends a header. If `shared` is given, it must equal `key`, and is referenced instead of storing the key
+    /// inline.
     pub fn push(&mut self, meta: Meta, key: &[u8], shared: Option<SharedKey>, row: RowFacts) {
         let (nth, into) = (self.starts.len(), &mut self.bytes);
         if nth == 0 {
@@ -226,7 +232,7 @@ impl HeadsBuilder {
         }
     }
 
-    /// Leaves the builder empty.
+    /// Returns the packed headers and resets the builder.
     pub fn take(&mut self) -> Heads {
         let heads = Heads {
             bytes: self.bytes[..].into(),

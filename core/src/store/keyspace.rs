@@ -1,4 +1,4 @@
-//! One immutable state of the keyspace, and every way to read it.
+//! An immutable snapshot of the keyspace, and all its read operations.
 use super::{
     Record,
     compactions::Compactions,
@@ -11,16 +11,15 @@ use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
-/// The keys with their history. Cloning it shares everything.
+/// The keys with their history. Clones are cheap and share all data.
 ///
-/// `at` is always a main revision; 0 or less means the newest state. Only [`Keyspace::readable`] rejects a revision
-/// that is compacted or still to come; below the compaction bound the other functions answer from the records that
-/// are left.
+/// `at` is always a main revision; 0 or less means the current revision. Only [`Keyspace::check_readable`] rejects a
+/// compacted or future revision. Below the compaction revision, the other methods use whichever records remain.
 #[derive(Clone)]
 pub struct Keyspace {
-    /// Every version of every key. The pairs of the newest state are the entries that count.
+    /// Every version of every key, ordered by key, then revision. The tree keeps a count of the live versions.
     pub(super) history: Tree<ByKey, Version>,
-    /// The same records by revision.
+    /// Every stored record, ordered by revision.
     pub(super) log: Tree<ByRevision, ()>,
     pub(super) revision: i64,
     pub(super) compacted: i64,
@@ -31,11 +30,11 @@ pub struct Keyspace {
     pub(super) bugs: SeededBugs,
 }
 
-/// Whether a version is the value of its key in the newest state.
+/// Whether a version is its key's current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
     Live,
-    /// Superseded, or a tombstone.
+    /// A superseded version, or a tombstone.
     Past,
 }
 
@@ -72,7 +71,7 @@ impl fmt::Debug for Keyspace {
     }
 }
 
-/// More entries of one key are skipped by a search instead of read one by one.
+/// The number of one key's history entries to scan linearly before skipping the rest with a tree search.
 const RUN_MAX: usize = 16;
 
 impl Keyspace {
@@ -81,17 +80,17 @@ impl Keyspace {
         self.revision
     }
 
-    /// The bound of the last compaction, -1 before the first.
+    /// The revision of the last compaction, or -1 if there was none.
     pub fn compact_revision(&self) -> i64 {
         self.compacted
     }
 
-    /// The number of pairs in the newest state.
+    /// The number of live keys.
     pub fn len(&self) -> usize {
         self.history.counted()
     }
 
-    /// The number of stored changes, past ones included.
+    /// The number of stored records, including old versions and tombstones.
     pub fn records(&self) -> usize {
         self.log.len()
     }
@@ -100,13 +99,13 @@ impl Keyspace {
         self.len() == 0
     }
 
-    /// An estimate, in bytes, of the keyspace's size in etcd's backend file. It depends on how far this member's
-    /// compaction has come, so nothing replicated may depend on it.
+    /// The estimated size of the keyspace in etcd's backend file, in bytes. It depends on this member's compaction
+    /// progress, so nothing replicated may depend on it.
     pub fn bytes_total(&self) -> u64 {
         self.bytes
     }
 
-    /// The part of [`Keyspace::bytes_total`] that the pairs of the newest state take.
+    /// The live keys' share of [`Keyspace::bytes_total`].
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
@@ -127,13 +126,13 @@ impl Keyspace {
         self.version_at(key, at).filter(|record| !record.is_tombstone())
     }
 
-    /// Makes reading and writing the first [`FETCHED_TOGETHER`](super::tree::FETCHED_TOGETHER) of these keys faster, if it
-    /// follows soon.
+    /// Prefetches the tree paths of the first [`PREFETCH_BATCH`](super::tree::PREFETCH_BATCH) `keys` into the CPU
+    /// cache. Call it just before reading or writing them.
     pub fn fetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.history.fetch_paths(keys);
     }
 
-    /// The pairs of `range` at revision `at`, sorted by key.
+    /// The key-value pairs in `range` at revision `at`, sorted by key.
     pub fn range(&self, range: &KeyRange, at: i64) -> Pairs<'_> {
         Pairs(if range.is_single() {
             Inner::One(self.get(&range.start, at))
@@ -149,18 +148,18 @@ impl Keyspace {
         })
     }
 
-    /// The newest pairs of `range`, from the last key to the first.
+    /// The current key-value pairs in `range`, in descending key order.
     pub fn range_backwards(&self, range: &KeyRange) -> Pairs<'_> {
         Pairs(Inner::Backwards(self.history.range_counted(before(range), within(range))))
     }
 
-    /// The number of history entries in `range`: an upper bound of what any walk over it visits. O(log n).
+    /// The number of history entries in `range`, which bounds the cost of any scan over it. O(log n).
     pub fn span(&self, range: &KeyRange) -> usize {
         self.history.range(before(range), within(range)).len()
     }
 
-    /// The number of pairs that [`Keyspace::range`] gives. Does not visit them in the newest state, nor in one that
-    /// few changes have been made to since.
+    /// The number of keys that [`Keyspace::range`] yields. Needs no scan of the range if few or no changes followed
+    /// `at`.
     pub fn count(&self, range: &KeyRange, at: i64) -> usize {
         let mut counting = Counting::new(self, range, at);
         while counting.step().is_some() {}
@@ -176,8 +175,9 @@ impl Keyspace {
         self.log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
     }
 
-    /// Spaced pairs of `range` at revision `at`, each with the number of pairs that it stands for. Takes `samples`
-    /// searches, and at least one. Only the first `among` pairs count, or stored versions if `at` is in the past.
+    /// Samples key-value pairs evenly from `range` at revision `at`, each weighted by the number of pairs that it
+    /// represents. Costs `samples` searches, and at least one. Covers only the first `limit` pairs, or the first
+    /// `limit` stored versions if `at` is in the past.
     pub fn sample(
         &self,
         range: &KeyRange,
@@ -191,13 +191,13 @@ impl Keyspace {
             false => self.history.range(before(range), within(range)),
         };
         let len = versions.len().min(among);
-        // The versions of one key are sampled by the one that is read.
+        // For a single key, the only sample is the version that a read returns.
         let single = range.is_single().then(|| self.get(&range.start, at)).flatten();
         let stride = len.div_ceil(samples.max(1)).max(1);
         let strides = if range.is_single() { 0 } else { len.div_ceil(stride) };
         let mut passed = 0;
         let spaced = (0..strides).filter_map(move |nth| {
-            // A fixed offset could meet the same version of every key, and none that is visible.
+            // Vary the offset within each stride: a fixed offset could hit an invisible version of every key.
             let weight = stride.min(len - nth * stride);
             let place = nth * stride + scattered(nth) % weight;
             let (entry, _) = versions.nth(place - passed)?;
@@ -211,13 +211,13 @@ impl Keyspace {
         single.map(|record| (record, 1)).into_iter().chain(spaced)
     }
 
-    /// Every change from this revision on, in order. Starts at the compaction bound if `from` is below it: callers
-    /// compare with [`Keyspace::compact_revision`] first.
+    /// Every change since revision `from`, in order. `from` is clamped to [`Keyspace::compact_revision`], so callers
+    /// must check for compaction first.
     pub fn changes(&self, from: i64) -> impl Iterator<Item = &Record> {
         let from = from.max(self.compacted);
         let changes =
             self.log.range(|change: &ByRevision| change.0.mod_revision() < from, |_: &ByRevision| true);
-        // If the revision at the bound changed a key twice, the first change may or may not be removed yet.
+        // If the compaction revision changed a key twice, hide the first change: it may or may not be removed yet.
         let visible = |record: &&Record| {
             record.mod_revision() != self.compacted || self.survives(record, self.compacted)
         };
@@ -230,8 +230,8 @@ impl Keyspace {
         self.log.range(upto(self.compacted - 1), upto(self.compacted)).len()
     }
 
-    /// The pair as it was before the revision of this change, unless there was none or it is compacted. As in etcd, a
-    /// put that creates its key has none, even where the same revision deleted an older one.
+    /// The key's value before this change's revision, unless it had none or that revision is compacted. As in etcd, a
+    /// put that creates its key has no previous value, even if the same revision deleted the key first.
     pub fn prev(&self, record: &Record) -> Option<&Record> {
         let before = record.mod_revision() - 1;
         let begins = !record.is_tombstone() && record.create_revision() == record.mod_revision();
@@ -250,8 +250,8 @@ impl Keyspace {
         self.record_upto(self.entry_at(At { key, revision })?, revision)
     }
 
-    /// Whether a compaction at `bound` leaves this record: it is newer, or the newest version of its key at the
-    /// bound. A tombstone is only left if its revision is the bound itself.
+    /// Whether a compaction at revision `bound` keeps this record: it is newer than `bound`, or its key's newest
+    /// version at `bound`. Tombstones older than `bound` are never kept.
     pub(super) fn survives(&self, record: &Record, bound: i64) -> bool {
         let at = At { key: record.key(), revision: (bound, i64::MAX) };
         record.mod_revision() > bound
@@ -260,7 +260,7 @@ impl Keyspace {
                     == Some(record.revision())
     }
 
-    /// Adds one more change, after all others.
+    /// Appends a change, which must be newer than all stored changes.
     pub(super) fn add(&mut self, record: Record) {
         let version = if record.is_tombstone() { Version::Past } else { Version::Live };
         let shape = record.shape();
@@ -284,7 +284,8 @@ impl Keyspace {
         self.log.insert(ByRevision(record), ());
     }
 
-    /// Makes the history and the sizes from the log. Sorting all changes takes much less time than inserting each.
+    /// Rebuilds the history tree and the size counters from the change log. Sorting all changes is much faster than
+    /// inserting them one by one.
     pub(super) fn complete_from_log(&mut self) {
         let records = || self.log.iter().map(|(change, ())| &change.0);
         let first = records().next().map_or(&[][..], Record::key);
@@ -293,13 +294,13 @@ impl Keyspace {
             if !record.key().starts_with(&first[..skip]) {
                 skip = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
             }
-            // Every record counts as live at first: here they are read in the order of their memory.
+            // Count every record as live here, where memory access is sequential. Old versions are subtracted below.
             let shape = record.shape();
             bytes += shape.stored_len();
             footprint.count(PLUS, &shape);
             footprint.count_live(PLUS, &shape);
         }
-        // As in the tree's nodes, most comparisons need no more of a key than its head.
+        // Sort by 8-byte abbreviated keys first, so that most comparisons need not read the full key.
         let mut versions: Vec<(u64, &Record)> =
             records().map(|record| (u64::of(record.key(), skip), record)).collect();
         versions.sort_unstable_by_key(|(head, _)| *head);
@@ -336,24 +337,24 @@ impl Keyspace {
         (self.bytes, self.footprint, self.live_bytes) = (bytes, footprint, live_bytes);
     }
 
-    /// Whether reading at this revision reads the newest state.
+    /// Whether a read at revision `at` sees the current state.
     pub fn is_newest(&self, at: i64) -> bool {
         at <= 0 || at >= self.revision
     }
 }
 
-/// A number without a pattern, the same on every machine (Fibonacci hashing, folded).
+/// A deterministic pseudo-random hash of `number` (Fibonacci hashing with an xor-shift).
 fn scattered(number: usize) -> usize {
     let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((mixed ^ mixed >> 29).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as usize
 }
 
-/// The cut before the first key of an interval.
+/// The tree position just before the first key in `range`.
 fn before(range: &KeyRange) -> impl Probe<ByKey> {
     At { key: &range.start, revision: (i64::MIN, i64::MIN) }
 }
 
-/// The cut after the last key of an interval.
+/// The tree position just after the last key in `range`.
 fn within(range: &KeyRange) -> impl Probe<ByKey> {
     match &range.end {
         End::Single => Upto(Some(At { key: &range.start, revision: (i64::MAX, i64::MAX) })),
@@ -362,7 +363,7 @@ fn within(range: &KeyRange) -> impl Probe<ByKey> {
     }
 }
 
-/// A cut, or the end of the tree.
+/// The upper bound of a range scan. `None` is the end of the tree.
 struct Upto<'a>(Option<At<'a>>);
 
 impl Probe<ByKey> for Upto<'_> {
@@ -374,7 +375,7 @@ impl Probe<ByKey> for Upto<'_> {
     }
 }
 
-/// The pairs of an interval in one state, ascending by key.
+/// Iterates over the key-value pairs of a range at one revision, in key order.
 pub struct Pairs<'a>(Inner<'a>);
 
 enum Inner<'a> {
@@ -385,8 +386,8 @@ enum Inner<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    /// Advances by one key. Returns its pair, unless it had none at the revision, and the records visited for it. Unlike
-    /// `next`, which skips any number of such keys, this takes O(log n).
+    /// Advances by one key in O(log n). Returns the key's record, if it was live at the revision, and the number of
+    /// records visited. In contrast, `next` may skip any number of keys that were not live.
     #[inline]
     pub fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
         let pair = match &mut self.0 {
@@ -420,7 +421,7 @@ impl<'a> Iterator for Pairs<'a> {
     }
 }
 
-/// [`Keyspace::count`] in steps.
+/// Computes [`Keyspace::count`] incrementally.
 pub struct Counting<'a> {
     count: usize,
     rest: Uncounted<'a>,
@@ -429,7 +430,7 @@ pub struct Counting<'a> {
 enum Uncounted<'a> {
     Nothing,
     Pairs(Pairs<'a>),
-    /// The count is that of the newest state, and the changes after `at` are taken back.
+    /// Starts from the current key count and undoes the changes after revision `at`.
     Changes {
         keyspace: &'a Keyspace,
         range: &'a KeyRange,
@@ -457,7 +458,7 @@ impl<'a> Counting<'a> {
         Counting { count, rest: Uncounted::Changes { keyspace, range, at, later } }
     }
 
-    /// Does O(log n) work and returns the records visited; `None` when the count is complete.
+    /// Does O(log n) work and returns the number of records visited, or `None` when the count is complete.
     pub fn step(&mut self) -> Option<usize> {
         match &mut self.rest {
             Uncounted::Nothing => None,
@@ -468,8 +469,8 @@ impl<'a> Counting<'a> {
             }
             Uncounted::Changes { keyspace, range, at, later } => {
                 let (ByRevision(change), ()) = later.next()?;
-                // A key is taken back once, at its first change after `at`. An update of a key that was created after
-                // `at` is seen without a search not to be that change.
+                // Undo each key once, at its first change after `at`. An update of a key created after `at` cannot be
+                // that change, so it needs no search.
                 if !range.contains(change.key()) || (change.version() > 1 && change.create_revision() > *at) {
                     return Some(1);
                 }
@@ -513,7 +514,7 @@ impl<'a> Past<'a> {
         self.versions.next().map(|(entry, _)| entry)
     }
 
-    /// The newest version of this key at the revision. Leaves the walk at the next key.
+    /// Returns the newest version of `first`'s key at revision `self.at`, and advances the scan to the next key.
     fn newest_of_key(&mut self, first: &'a ByKey) -> Option<&'a Record> {
         let key = first.bytes();
         let mut found = None;
@@ -535,7 +536,7 @@ impl<'a> Past<'a> {
         self.versions.skip_to(At { key, revision: (i64::MAX, i64::MAX) });
         self.peeked = version.filter(|entry| entry.bytes() != key);
         if self.peeked.is_some() {
-            // The key ended exactly here, and the skip above did not move.
+            // The key's versions ended exactly at the scan limit, so `skip_to` skipped nothing.
             return self.keyspace.record_upto(found?, (self.at, i64::MAX));
         }
         self.keyspace.version_at(key, self.at)

@@ -1,11 +1,12 @@
-//! The keyspace with its history (etcd's mvcc): every change that compaction has left, by key and by revision.
+//! The multi-version keyspace (etcd's mvcc): every uncompacted change, indexed by key (the history) and by revision
+//! (the change log).
 //!
-//! [`Store`] is the only writer (`write`); [`Keyspace`] is an immutable state of it, cheap to clone, for all readers.
-//! `compact` removes old revisions, `hash` answers HashKV, `restore` rebuilds a keyspace from etcd's backend rows,
-//! `relocate` moves values from the heap into files, where `cold` finds them.
-//! Each change of a key is one [`Record`], shared by history, log, watchers and responses.
+//! [`Store`] is the only writer (`write`); [`Keyspace`] is an immutable snapshot for readers, cheap to clone. `compact`
+//! removes old revisions, `hash` implements HashKV, `restore` rebuilds a keyspace from etcd's backend rows, and
+//! `relocate` moves values from the heap into mmapped files, which `cold` reads. Each change of a key is one
+//! [`Record`], shared by both indexes, watchers and responses.
 //!
-//! The store knows nothing of Raft, lease expiry or request validation: its callers have checked.
+//! The store knows nothing of Raft, lease expiry or request validation: callers validate first.
 mod changes;
 mod cold;
 mod compact;
@@ -37,11 +38,11 @@ pub use relocate::{Holder, Relocating};
 pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
 pub use write::{Store, Write, Written};
 
-/// One change of one key, as a watch event tells it.
+/// One change of one key, as reported in a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub record: Record,
-    /// The pair as it was before the revision of this change.
+    /// The key's value before this change's revision (`prev_kv`).
     pub prev: Option<Record>,
 }
 

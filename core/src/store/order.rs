@@ -12,7 +12,7 @@ use core::{cmp::Ordering, hint::black_box};
 #[derive(Clone, Debug)]
 pub(super) enum ByKey {
     One(Record),
-    /// Superseded versions, whose records only the log has.
+    /// Superseded versions of one key. Only their revisions are stored here; the records are in the change log.
     Run(Arc<Run>),
 }
 
@@ -41,7 +41,7 @@ impl Key for ByKey {
     }
 }
 
-/// The cut after this version of this key, whether that version exists or not.
+/// The tree position just after `(key, revision)`, whether or not that version exists.
 #[derive(Clone, Copy)]
 pub(super) struct At<'a> {
     pub key: &'a [u8],
@@ -69,7 +69,7 @@ impl ByKey {
         }
     }
 
-    /// `None` for a run. A live version is never in a run.
+    /// The entry's record, or `None` for a run of folded versions. A live version is never folded.
     #[inline]
     pub fn record(&self) -> Option<&Record> {
         if let ByKey::One(record) = self { Some(record) } else { None }
@@ -79,12 +79,12 @@ impl ByKey {
         if let ByKey::Run(run) = self { Some(run) } else { None }
     }
 
-    /// Ascending.
+    /// The revisions in this entry, ascending.
     pub fn revisions(&self) -> impl Iterator<Item = (i64, i64)> {
         self.record().map(Record::revision).into_iter().chain(self.run().into_iter().flat_map(Run::revisions))
     }
 
-    /// The last revision up to `upto`, which must not be before this entry.
+    /// The entry's newest revision at or before `upto`. `upto` must not precede the entry's first revision.
     pub fn revision_upto(&self, upto: (i64, i64)) -> Option<(i64, i64)> {
         match self {
             ByKey::One(record) => Some(record.revision()),
@@ -126,7 +126,7 @@ impl PartialEq for ByKey {
 }
 impl Eq for ByKey {}
 
-/// A record in the log of changes, ordered by revision alone.
+/// An entry of the change log, ordered by revision alone.
 #[derive(Clone, Debug)]
 pub(super) struct ByRevision(pub Record);
 

@@ -1,4 +1,4 @@
-//! One change of one key. A hot record has its value on the heap, a cold one in a mapped file.
+//! One change of one key. A hot record has its value on the heap, a cold record in an mmapped file.
 use super::{
     cold::Block,
     head::{self, HOT_BYTES, Head, Meta, RowFacts, SharedKey},
@@ -11,17 +11,17 @@ use detcd_proto::mvccpb::KeyValue;
 use prost::encoding::encoded_len_varint;
 use triomphe::ThinArc;
 
-/// A version of a key, or the tombstone that ended it. Cloning shares it.
+/// A version of a key, or a tombstone. Clones share the data.
 #[derive(Clone)]
 pub struct Record(Body);
 
-/// Two words: a million keys have two million of these.
+/// A record's storage. It is kept to two words, because both trees hold a copy for every key.
 #[derive(Clone)]
 enum Body {
-    /// Head and value in one allocation.
+    /// Header and value in one allocation.
     Whole(ThinArc<(), u8>),
     Split(Arc<Split>),
-    /// The `nth` record of the block, whose head begins `at` this byte.
+    /// Record number `index` of `block`. Its value is in an mmapped file.
     Cold {
         block: Arc<Block>,
         at: u16,
@@ -31,37 +31,38 @@ enum Body {
 
 const _: () = assert!(size_of::<Record>() <= 2 * size_of::<u64>());
 
-/// A hot record with a [`LARGE`] value, which shares the buffer of the log entry that brought it.
+/// A hot record with a value of at least [`LARGE_VALUE_BYTES`], which shares the buffer of its Raft log entry.
 struct Split {
     head: Box<[u8]>,
     value: Bytes,
 }
 
-/// The beginning of the panic message with which a member ends if a mapped value has changed.
+/// The prefix of the panic message with which a member exits when an mmapped value fails its checksum.
 pub const CHANGED_VALUE: &str = "the disk has changed a value in a mapped checkpoint";
 
-/// Values of this many bytes are shared instead of copied. Below, the second allocation costs more than it saves.
+/// Values of at least this size are shared instead of copied. For smaller values, the second allocation costs more than
+/// it saves.
 pub const LARGE: usize = 2048;
 
-/// The row of a cold record that has a value.
+/// The encoded `KeyValue` of a cold record with a non-empty value, in its mmapped file.
 pub(super) struct Row<'a> {
     pub bytes: &'a [u8],
-    /// The place of the value in it.
+    /// The value's range within `bytes`.
     pub value: Range<usize>,
-    /// `None` under a seeded bug that trusts the disk.
+    /// The row's expected CRC-32C. `None` only if a seeded bug disables verification.
     sum: Option<u32>,
 }
 
 impl Row<'_> {
-    /// Panics if the row has changed: the system drops pages and reads them again, and the disk may return other bytes
-    /// then. Neither an answer nor a later state may be made from them.
+    /// Panics on a checksum mismatch. The kernel may evict and reread mmapped pages, and the disk may then return
+    /// corrupt bytes, which must not reach a response or a later state.
     fn verified(self) -> Self {
         assert!(self.sum.is_none_or(|sum| sum == crc32c::of(self.bytes)), "{CHANGED_VALUE}");
         self
     }
 }
 
-/// Lends the key of a record to a [`Bytes`], with the value if it is in the same allocation.
+/// Lets a [`Bytes`] borrow a record's key, and its value if both are in one allocation.
 struct SharedHead(Record);
 
 impl AsRef<[u8]> for SharedHead {
@@ -84,8 +85,8 @@ impl Record {
         Record(Body::Split(Arc::new(Split { head: scratch[..].into(), value: value.clone() })))
     }
 
-    /// Copies a small value twice: safe Rust can only fill a shared slice in place byte by byte, which is no faster, and
-    /// far slower in unoptimised builds.
+    /// Creates a record with a copy of `value`. A small value goes through `scratch`: safe Rust can only fill a shared
+    /// slice in place byte by byte, which is no faster, and far slower in unoptimised builds.
     pub(super) fn copied(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Record {
         if value.len() >= LARGE {
             return Record::new(meta, key, &Bytes::copy_from_slice(value), scratch);
@@ -108,18 +109,18 @@ impl Record {
         Record(Body::Cold { block, at, nth })
     }
 
-    /// The block of a cold record, and the offset of its head and its number there.
+    /// For a cold record: its block, the offset of its header, and its index in the block.
     pub(super) fn in_block(&self) -> Option<(&Arc<Block>, u16, u8)> {
         let Body::Cold { block, at, nth } = &self.0 else { return None };
         Some((block, *at, *nth))
     }
 
-    /// Whether the value is in a file.
+    /// Whether the value is in an mmapped file instead of on the heap.
     pub fn is_cold(&self) -> bool {
         matches!(self.0, Body::Cold { .. })
     }
 
-    /// Reads no head.
+    /// Whether the key's allocation is shared with other revisions. Avoids reading the header.
     pub(super) fn has_shared_key(&self) -> bool {
         self.in_block().is_some_and(|(block, _, nth)| block.heads.has_shared_key(nth.into()))
     }
@@ -133,7 +134,7 @@ impl Record {
         matches!(self.0, Body::Whole(_))
     }
 
-    /// Reads the reference count that a clone changes.
+    /// Prefetches the reference count that a clone will increment.
     #[inline]
     pub(crate) fn fetch(&self) {
         black_box(match &self.0 {
@@ -143,7 +144,7 @@ impl Record {
         });
     }
 
-    /// Reads the head of a cold record and the place of its row, which [`Record::fetch`] does not reach.
+    /// Prefetches a cold record's header and row offset, which [`Record::prefetch_refcount`] does not reach.
     #[inline]
     pub(crate) fn fetch_cold(&self) {
         if let Body::Cold { block, at, nth } = &self.0 {
@@ -151,7 +152,7 @@ impl Record {
         }
     }
 
-    /// The memory that an encoding of this record reads, without verifying it.
+    /// The bytes that encoding this record will read. Their checksum is not verified.
     #[inline]
     pub(crate) fn encoded_bytes(&self) -> &[u8] {
         match &self.0 {
@@ -161,7 +162,7 @@ impl Record {
         }
     }
 
-    /// Prefetches the first byte of the head.
+    /// Prefetches the first byte of the header.
     #[inline]
     pub(super) fn prefetch_head(&self) {
         black_box(
@@ -183,7 +184,7 @@ impl Record {
         }
     }
 
-    /// The key, the numbers, and the length of the value.
+    /// The record's key, metadata and value length.
     #[inline]
     pub(super) fn parts(&self) -> (&[u8], Meta, usize) {
         let head = self.head();
@@ -196,12 +197,13 @@ impl Record {
         (head.key, meta, value_len)
     }
 
-    /// `None` unless the record is cold and has a value.
+    /// The checksum and lengths of the record's row. `None` unless the record is cold and has a value.
     pub(super) fn row_facts(&self) -> Option<RowFacts> {
         self.is_cold().then(|| self.head().decode().1).filter(|row| row.value_len > 0)
     }
 
-    /// `in_order`: the caller reads records by ascending revision, as the file has them.
+    /// A cold record's row, without verifying its checksum. `sequential` enables readahead, for callers that scan in
+    /// revision order, which is file order.
     #[inline]
     fn unverified_row(&self, in_order: bool) -> Option<Row<'_>> {
         let (block, _, nth) = self.in_block()?;
@@ -214,7 +216,8 @@ impl Record {
         })
     }
 
-    /// The row, if it is the encoding of this pair.
+    /// A cold record's encoded `KeyValue`, with its checksum verified. `None` if the record is hot, has no value, or
+    /// cannot be verified.
     #[inline]
     pub(super) fn row(&self, in_order: bool) -> Option<Row<'_>> {
         let row = self.unverified_row(in_order).filter(|row| row.sum.is_some())?;
@@ -222,7 +225,7 @@ impl Record {
         Some(row.verified())
     }
 
-    /// Whether the value is [`LARGE`].
+    /// Whether the value has at least [`LARGE_VALUE_BYTES`].
     pub fn has_large_value(&self) -> bool {
         self.value_len() >= LARGE
     }
@@ -232,7 +235,7 @@ impl Record {
         self.head().key
     }
 
-    /// Main and sub-revision: the order of changes.
+    /// The `(main, sub)` revision, which totally orders changes.
     #[inline]
     pub fn revision(&self) -> (i64, i64) {
         self.head().revision()
@@ -260,7 +263,8 @@ impl Record {
         self.parts().1.lease
     }
 
-    /// A record without a key is none: it only takes up its revision. A restore that skips revisions leaves one.
+    /// Whether this record deletes its key. The keyless placeholder that a restore with a revision bump leaves is not a
+    /// tombstone.
     pub fn is_tombstone(&self) -> bool {
         let head = self.head();
         head.version() == 0 && !head.key.is_empty()
@@ -270,10 +274,11 @@ impl Record {
         self.parts().2
     }
 
-    /// Reads all of a cold value to verify it, as every method does that hands out the value.
+    /// Returns the value. Like every accessor that hands out a cold value, it reads the whole row to verify its
+    /// checksum.
     ///
     /// # Panics
-    /// With [`CHANGED_VALUE`], if it has changed.
+    /// With [`CORRUPT_VALUE_MESSAGE`] on a checksum mismatch.
     pub fn value(&self) -> &[u8] {
         let value = match self.unverified_row(false).map(Row::verified) {
             Some(row) => &row.bytes[row.value],
@@ -288,7 +293,7 @@ impl Record {
         self.row(true).map_or_else(|| self.value(), |row| &row.bytes[row.value])
     }
 
-    /// The value for its address, or after it was verified.
+    /// The value, without verifying its checksum. Use it only for its address, or after it has been verified.
     #[inline]
     pub fn unverified_value(&self) -> &[u8] {
         match &self.0 {
@@ -298,7 +303,8 @@ impl Record {
         }
     }
 
-    /// The value for another record. A cold one is copied: only the head of a cold record can verify it.
+    /// The value, for reuse in a new record. A cold value is copied, because only this record's header has its
+    /// checksum.
     pub fn kept_value(&self) -> Bytes {
         match &self.0 {
             Body::Split(split) => split.value.clone(),
@@ -306,7 +312,7 @@ impl Record {
         }
     }
 
-    /// A buffer that shares `value`, which [`Record::value`] has returned just now.
+    /// Wraps `value` in a `Bytes` without copying. `value` must have just been returned by [`Record::value`].
     pub(crate) fn share(&self, value: &[u8]) -> Bytes {
         match &self.0 {
             Body::Whole(_) => self.shared_head().slice_ref(value),
@@ -319,8 +325,8 @@ impl Record {
         Bytes::from_owner(SharedHead(self.clone()))
     }
 
-    /// The pair as clients see it, its bytes shared with this record. A tombstone gives only the key and the revision
-    /// of the deletion, as in events.
+    /// Converts the record to a `KeyValue` without copying its bytes. A tombstone yields only the key and the revision
+    /// of the deletion, as in watch events.
     pub fn to_kv(&self) -> KeyValue {
         let head = self.shared_head();
         let value = match &self.0 {
@@ -361,7 +367,7 @@ impl Record {
         }
     }
 
-    /// The value of this change in etcd's backend, its row: the marshalled pair, or only the key for a tombstone.
+    /// Appends this change's row in etcd's backend: the encoded `KeyValue`, which for a tombstone has only the key.
     pub fn stored_value(&self, into: &mut Vec<u8>) {
         if let Some(row) = self.row(true) {
             return into.extend_from_slice(row.bytes);
@@ -392,7 +398,7 @@ pub(super) fn stored_len(key_len: usize, meta: Meta, value_len: usize) -> u64 {
     const KEY_AND_ELEMENT: usize = 17 + 16;
     let row = match (key_len, meta.version) {
         (0, _) => 0,
-        // The mark of a tombstone is in the row's key.
+        // The extra byte is the `t` suffix that marks a tombstone in the row's key.
         (key, 0) => bytes_len(key) + 1,
         (key, _) => pair_len(key, meta, value_len),
     };

@@ -1,9 +1,10 @@
-//! Values leave the heap: once a file holds them, cold records of that file replace the records in both trees.
+//! Moves values off the heap: once a file holds them, cold records that point into the file replace the records in both
+//! trees.
 //!
-//! The file is a checkpoint, or a spill file with the values that no checkpoint has yet. The replacement happens in
-//! slices between requests, like a compaction. Records are found by their revision, so it does not matter what was
-//! written or compacted since the file was begun. After a checkpoint no value is left in an older file, except in views
-//! that readers still hold, and in revisions that a compaction is about to remove.
+//! The file is a checkpoint, or a spill file with the values that are in no checkpoint yet. Like compaction, the
+//! replacement runs in batches between requests. Records are matched by revision, so writes and compactions since the
+//! file was started do not matter. After a checkpoint, only views that readers still hold, and revisions that a
+//! compaction is about to remove, reference older files.
 use super::{
     ColdRecords, Keyspace, Record, Store,
     footprint::{MINUS, PLUS, Shape},
@@ -17,26 +18,26 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// A checkpoint makes no cold records of a keyspace that fits into a part of a page.
+/// A keyspace up to this size fits in one page, and stays on the heap after a checkpoint.
 const TINY_BYTES: u64 = 4096;
 
-/// A history is repacked if it has fewer entries than one in this many records.
+/// The history tree is repacked once the ratio of records to history entries exceeds this.
 const REPACKED_ONE_IN: usize = 8;
 
-/// The kind of a file with values.
+/// The kind of file that values are relocated to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// It has all records up to its revision.
+    /// A checkpoint holds every record up to its revision.
     Checkpoint,
-    /// It has the records that were hot.
+    /// A spill file holds only the records whose values were on the heap.
     Spill,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Relocating {
-    /// The relocation ends with this many visits.
+    /// The total number of record visits after which the relocation finishes.
     pub visits: usize,
-    /// Reads of the newest state still find small values on the heap, which is faster.
+    /// Keep small live values on the heap, where reads of the current revision are faster.
     pub keeps_live: bool,
 }
 
@@ -45,24 +46,26 @@ pub(super) struct Relocation {
     cold: ColdRecords,
     keeps_live: bool,
     walk: Walk,
-    /// The visits until the end. Only they decide how many turns it takes, so a replay without the file takes as many.
+    /// Record visits until the relocation finishes. This alone determines the number of turns, so a replay without the
+    /// file takes the same number.
     left: usize,
 }
 
-/// The last record that was visited.
+/// The phase of a relocation, with its cursor in that phase.
 #[derive(Clone, Debug)]
 enum Walk {
     Log((i64, i64)),
     History(Option<ByKey>),
-    /// After a fold, the rest of the history lies scattered among the freed hot records, and keeps their pages resident. So
-    /// it is copied from this rank on. The original stays until the end, or the copies would take its places.
+    /// Reallocates the history tree from this rank on. After folding, the remaining entries are scattered among freed
+    /// hot records and keep their pages resident. The original tree is held until the end, or the copies would reuse
+    /// its memory.
     Repack(usize, Tree<ByKey, Version>),
     Done,
 }
 
 impl Store {
-    /// Replaces records by these from now on, a few with each [`Store::relocate_step`]. Ends an
-    /// earlier relocation to a file of this kind: the newer one has every value that still needs it.
+    /// Starts replacing records with their `cold` copies, one batch per [`Store::relocate_step`]. Cancels an earlier
+    /// relocation to the same kind of file: the newer file holds every value that still has to move.
     pub fn relocate(&mut self, holder: Holder, mut cold: ColdRecords, how: Relocating) {
         if self.bugs.has(SeededBug::MovedValuesUnverified) {
             cold.trust(|_| true);
@@ -70,7 +73,8 @@ impl Store {
             cold.trust(|revision| self.keyspace.change_at(revision).is_some());
         }
         if holder == Holder::Checkpoint && cold.is_empty() && self.keyspace.bytes <= TINY_BYTES {
-            // At most a page. The simulator weighs a few keys like many, and would see a stall.
+            // Unmetered, because it copies at most a page: the simulator inflates the cost of each key, and would
+            // report a stall.
             meter::exempt(|| self.keyspace.warm());
         }
         let walk = cold.span().map_or(Walk::Done, |[(main, sub), _]| Walk::Log((main, sub - 1)));
@@ -96,7 +100,8 @@ impl Store {
         }
     }
 
-    /// Makes so many visits; true once none is left. `added`: the records that were written since the last step.
+    /// Relocates a batch of `visits` records, plus `added`, the number written since the last step. Returns true once
+    /// the relocation is finished.
     pub fn relocate_step(&mut self, holder: Holder, visits: usize, added: usize) -> bool {
         let Some(mut relocation) = self.relocation_mut(holder).take() else { return true };
         relocation.left = relocation.left.saturating_sub(visits);
@@ -112,7 +117,7 @@ impl Relocation {
     fn step(&mut self, keyspace: &mut Keyspace, holder: Holder, mut visits: usize) {
         let Relocation { cold, walk, keeps_live, .. } = self;
         let Some([_, newest]) = cold.span() else { return };
-        // A checkpoint that was done meanwhile must keep its records.
+        // A spill must not replace cold records: they may point into a checkpoint that finished in the meantime.
         let equal = |record: &Record| {
             (holder == Holder::Checkpoint || !record.is_cold()).then(|| cold.equal_to(record)).flatten()
         };
@@ -135,7 +140,7 @@ impl Relocation {
                     let stays = *keeps_live && version == Version::Live && record.is_whole();
                     if stays { None } else { equal(record) }
                 });
-                // These entries are counted already.
+                // Unmetered, because `replace_in_history` has already charged for these entries.
                 let saved = meter::exempt(|| keyspace.fold(rank..rank + visited));
                 (rank, visits) = (rank + visited - saved, visits - visited);
             }
@@ -150,7 +155,7 @@ impl Relocation {
                 None => Walk::Done,
             };
         }
-        // It uses only the visits that are left over: the last step has no limit.
+        // Repacking uses only leftover budget. It is skipped in the last step, whose budget is unlimited.
         while let Walk::Repack(rank, _original) = walk
             && (1..usize::MAX / 2).contains(&visits)
         {
@@ -159,7 +164,7 @@ impl Relocation {
                 return;
             }
             let visited = keyspace.history.replace_keys(*rank, visits, |entry, _| {
-                // The log shares a record that is newer than the file.
+                // Do not copy a record that is newer than the file: the change log still shares its allocation.
                 let kept = entry
                     .record()
                     .filter(|record| record.is_whole() && record.revision() <= newest && *keeps_live);
@@ -171,12 +176,12 @@ impl Relocation {
 }
 
 impl Keyspace {
-    /// The length of a relocation, which walks both trees.
+    /// The number of record visits that a relocation needs to scan both trees.
     pub fn relocation_visits(&self) -> usize {
         2 * self.records()
     }
 
-    /// Copies all values to the heap: a few cold ones would keep a whole old file on the disk.
+    /// Copies all values to the heap, so that a few cold records do not pin a whole old file on disk.
     fn warm(&mut self) {
         let hot = |record: &Record| {
             let (key, meta, _) = record.parts();
@@ -190,7 +195,7 @@ impl Keyspace {
         }
     }
 
-    /// [`Tree::replace_keys`], with the footprint kept up to date.
+    /// Calls [`Tree::replace_keys`] on the change log, and updates the memory counters.
     fn replace_in_log(
         &mut self,
         rank: usize,
@@ -199,7 +204,7 @@ impl Keyspace {
     ) -> usize {
         self.log.replace_keys(rank, most, |ByRevision(old), ()| {
             let new = equal(old)?;
-            // Most records move from file to file, and their heads are not read.
+            // Most records only move between files, which changes no counter, so avoid reading their headers.
             let (is_cold, has_shared_key) = (new.is_cold(), new.has_shared_key());
             if (old.is_cold(), old.has_shared_key()) != (is_cold, has_shared_key) {
                 let shape = old.shape();
@@ -233,7 +238,8 @@ impl Keyspace {
     }
 }
 
-/// A loaded member keeps its values on the heap, and takes the same turns.
+/// Only the remaining visits are saved: a replayed member keeps its values on the heap, but must take the same number
+/// of turns.
 impl Saved for Relocation {
     fn save(&self, to: &mut Writer<'_>) {
         self.left.save(to);

@@ -15,33 +15,33 @@ use crate::{SeededBug, SeededBugs};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
-/// No cluster comes near this revision, and adding to it cannot overflow.
+/// The highest revision accepted from a file. No cluster comes near it, and it leaves headroom against overflow.
 pub const REVISION_MAX: i64 = 1 << 62;
 
 const MAIN: usize = 8;
 const KEY_BYTES: usize = 17;
 
-/// Takes the rows in the order of their keys; then `finish` takes the compaction bounds.
+/// Builds a keyspace from backend rows. Push the rows in key order, then call `finish` with the compaction revisions.
 #[derive(Debug, Default)]
 pub struct Restoring {
     keyspace: Keyspace,
     newest: Option<(i64, i64)>,
     scratch: Vec<u8>,
     hot: Vec<Record>,
-    /// The file with the rows, and the records that leave their values there.
+    /// The mmapped backend file, and the packer for the records whose values stay in it.
     cold: Option<(MappedFile, Packer)>,
-    /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is a pair.
+    /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is not a tombstone.
     live: BTreeSet<Vec<u8>>,
     bugs: SeededBugs,
     seen: SeenKeys,
     count: Count,
     /// The memory that loading may take, in bytes.
     memory_max: Option<u64>,
-    /// The rows did not fit, and are only checked and counted.
+    /// Whether the memory limit was exceeded. Further rows are validated and counted, but not stored.
     is_counting_only: bool,
 }
 
-/// The rows so far. A key's first row stands for its live version.
+/// Totals of the rows loaded so far, for the memory estimate. A key's first row approximates its live version.
 #[derive(Debug, Default)]
 struct Count {
     footprint: Footprint,
@@ -62,7 +62,7 @@ pub fn parse_revision(key: &[u8]) -> Option<((i64, i64), bool)> {
     Some(((i64::from_be_bytes(*main), i64::from_be_bytes(*sub)), is_tombstone))
 }
 
-/// The key of the first row of a revision.
+/// The backend key of revision `main` with sub-revision 0.
 pub fn revision_key(main: i64) -> Vec<u8> {
     let mut key = Vec::with_capacity(KEY_BYTES);
     key.extend_from_slice(&main.to_be_bytes());
@@ -76,17 +76,18 @@ impl Restoring {
         Restoring { bugs, seen: SeenKeys::for_file(file_len), ..Restoring::default() }
     }
 
-    /// Drops all records once loading would take more than `bytes`; see [`Restoring::excess`].
+    /// Drops all records once loading would take more than `bytes`; see [`KeyspaceLoader::usage_over_limit`].
     pub fn limit_memory(&mut self, bytes: Option<u64>) {
         self.memory_max = bytes;
     }
 
-    /// The memory of the state, if it did not fit. The keyspace then has only its revision.
+    /// The estimated heap usage if it exceeded the memory limit. The loaded keyspace then has a revision but no
+    /// records.
     pub fn excess(&self) -> Option<Heap> {
         self.is_counting_only.then(|| self.heap())
     }
 
-    /// Counts a lease, and returns whether it fits.
+    /// Counts a lease, and returns whether the state still fits the memory limit.
     pub fn admit_lease(&mut self) -> bool {
         self.count.leases += 1;
         self.fits()
@@ -94,7 +95,8 @@ impl Restoring {
 
     fn heap(&self) -> Heap {
         let Count { footprint, records, keys, leases } = self.count;
-        // A key keeps a few entries of the history, and runs take a sixth of the entries that they replace.
+        // Estimate the history entries: a few per key, plus folded runs at a sixth of the size of the entries that they
+        // replace.
         footprint.heap(records, records.min(FOLDED_FROM * keys + records / 6), keys).with_leases(leases)
     }
 
@@ -111,17 +113,18 @@ impl Restoring {
         !self.is_counting_only
     }
 
-    /// Leaves values in this file instead of copying them: `all`, or the large ones.
+    /// Leaves large values in the mmapped `image` instead of copying them, and small values too if
+    /// `packs_small_values`.
     pub fn map(&mut self, image: MappedFile, all: bool) {
         self.cold = Some((image, Packer::new(all)));
     }
 
-    /// Adds a row after all before it. An error says why etcd cannot have written it.
+    /// Adds the next row in key order. Fails with the reason if etcd could not have written the row.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         self.push_at(key, value, None)
     }
 
-    /// Like [`Restoring::push`]. `place`: the offset of `value` in the file, if it is known.
+    /// Like [`KeyspaceLoader::push`]. `offset` is the file offset of `value`, if known.
     pub fn push_at(&mut self, key: &[u8], value: &[u8], place: Option<u64>) -> Result<(), &'static str> {
         let (revision, is_tombstone) = parse_revision(key).ok_or("a key that is no revision")?;
         let (main, sub) = revision;
@@ -136,7 +139,7 @@ impl Restoring {
         let is_sound = if is_tombstone {
             has_key
         } else {
-            // A restore that skips revisions leaves a row without a pair.
+            // A restore with a revision bump leaves an empty row.
             value.is_empty()
                 || has_key && pair.version > 0 && pair.create_revision > 0 && pair.mod_revision == main
         };
@@ -150,7 +153,7 @@ impl Restoring {
             version: pair.version,
             lease: pair.lease,
         };
-        // Such a row would not be written back as it is.
+        // A tombstone with fields other than its key would not re-encode to the same bytes.
         if is_tombstone && value.len() != field_len(pair.key.len()) {
             return Err("a pair in another encoding than etcd's");
         }
@@ -199,8 +202,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// `scheduled` and `finished` are the bounds of the last compactions that were begun and finished. The records
-    /// between them are removed from now on.
+    /// Builds the keyspace. `scheduled` and `finished` are the revisions of the last scheduled and the last finished
+    /// compaction. An unfinished compaction is resumed.
     pub fn finish(self, scheduled: Option<i64>, finished: Option<i64>) -> Result<Keyspace, &'static str> {
         let mut keyspace = self.keyspace;
         for bound in [scheduled, finished].into_iter().flatten() {
@@ -234,8 +237,8 @@ impl Restoring {
 }
 
 impl Keyspace {
-    /// The changes from this place in the log on that the last compaction leaves, each with its place. The result
-    /// does not depend on how many of the others are removed yet.
+    /// The records that survive the last compaction, with their change log positions, starting at position `from`. The
+    /// set of records does not depend on how far physical removal has progressed.
     pub fn surviving(&self, from: usize) -> impl Iterator<Item = (usize, &Record)> {
         let is_clean = self.compactions.pending.is_empty();
         let mut log = self.log.iter();
@@ -246,8 +249,8 @@ impl Keyspace {
         placed.filter(move |(_, record)| is_clean || self.survives(record, self.compacted))
     }
 
-    /// The same pairs with the revision raised by `by` and everything before it compacted; none if there are no such
-    /// revisions.
+    /// Returns a copy with the revision bumped by `by` and all earlier revisions compacted. `None` if `by` is not
+    /// positive or the revision would exceed [`REVISION_MAX`].
     pub fn skipped(&self, by: i64) -> Option<Keyspace> {
         let main = self.revision.checked_add(by).filter(|main| by > 0 && *main <= REVISION_MAX)?;
         let mut keyspace = self.clone();
@@ -258,7 +261,7 @@ impl Keyspace {
         Some(keyspace)
     }
 
-    /// The state after a restart, which forgets the hashes of compactions.
+    /// A copy without compaction hashes, as after a restart.
     #[cfg(test)]
     pub fn without_hashes(&self) -> Keyspace {
         let mut keyspace = self.clone();

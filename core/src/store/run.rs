@@ -1,7 +1,8 @@
-//! Superseded versions of a key, folded into one entry of the history: about 6 bytes for each, where an entry takes 36.
+//! Folds superseded versions of a key into one history entry, a run: about 6 bytes per version instead of 36.
 //!
-//! A run has only revisions, and the log has their records. A compaction removes the versions of a key from the oldest
-//! on, and leaves a run unchanged until its last version goes. So a revision that the log lacks is compacted.
+//! A run stores only revisions; the records are in the change log. Compaction removes a key's versions oldest first,
+//! and leaves a run unchanged until its last version is removed. So a revision that is missing from the change log is
+//! compacted.
 use super::{
     Keyspace, Record,
     head::SharedKey,
@@ -14,18 +15,20 @@ use alloc::{sync::Arc, vec::Vec};
 use core::ops::Range;
 use prost::encoding::{encode_varint, encoded_len_varint};
 
-/// Fewer entries take no more memory than their run.
+/// The minimum number of history entries to fold into a run. Folding fewer would save no memory.
 pub(super) const FOLDED_FROM: usize = 6;
 const PACKED_BYTES: usize = 62;
 
-/// It has the size of a tree node. Runs are made while hot records are freed: in a size class of those, each would keep a
-/// page of the allocator in use, which doubled the resident memory.
+/// The revisions of consecutive superseded versions of one key.
+///
+/// It is sized like a tree node on purpose. Runs are allocated while hot records are freed, and in the records' size
+/// class each run would pin an allocator page, doubling the resident memory.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub key: SharedKey,
-    /// No record shares the key.
+    /// Whether the key was allocated for this run instead of being shared with a record.
     pub owns_key: bool,
-    /// Two varints for each version: the distance to the main revision before, and the sub-revision.
+    /// Two varints per version: the delta from the previous main revision, and the sub-revision.
     packed: [u8; PACKED_BYTES],
     len: u8,
     last_main: i64,
@@ -41,7 +44,7 @@ impl Run {
         Run { key, owns_key: !record.has_shared_key(), packed: [0; PACKED_BYTES], len: 0, last_main: 0 }
     }
 
-    /// False if the run is full.
+    /// Appends a revision. Returns false if the run is full.
     pub fn push(&mut self, (main, sub): (i64, i64)) -> bool {
         let (numbers, mut room) =
             ([(main - self.last_main) as u64, sub as u64], &mut self.packed[self.len.into()..]);
@@ -68,13 +71,13 @@ impl Run {
 }
 
 impl Keyspace {
-    /// The entry with the newest version of a key up to a revision.
+    /// The history entry that holds the newest version of `at.key` at or before `at.revision`.
     #[inline]
     pub(super) fn entry_at(&self, at: At<'_>) -> Option<&ByKey> {
         self.history.floor(at).map(|(entry, _)| entry).filter(|entry| entry.bytes() == at.key)
     }
 
-    /// The newest record of `entry` up to a revision that is not before the entry.
+    /// The newest record of `entry` at or before revision `upto`, which must not precede the entry's first revision.
     #[inline]
     pub(super) fn record_upto<'a>(&'a self, entry: &'a ByKey, upto: (i64, i64)) -> Option<&'a Record> {
         entry.record().or_else(|| self.change_at(entry.revision_upto(upto)?))
@@ -86,7 +89,7 @@ impl Keyspace {
         (record.revision() == revision).then_some(record)
     }
 
-    /// Folds the history's entries of these ranks, with the few before them. Returns the number of entries that it saves.
+    /// Folds superseded versions in and just before `ranks` into runs. Returns by how many entries the history shrank.
     pub(super) fn fold(&mut self, ranks: Range<usize>) -> usize {
         if self.history.len() < self.len() + FOLDED_FROM {
             return 0;
@@ -95,7 +98,7 @@ impl Keyspace {
         let entries: Vec<_> = self.history.by_ranks(rank..ranks.end).collect();
         let mut folds = Vec::new();
         for past in entries.chunk_by(|(_, a), (_, b)| (**a, **b) == (Version::Past, Version::Past)) {
-            // Keys are compared only where there is enough to fold.
+            // Skip the key comparisons if there are too few superseded versions to fold.
             if past.len() < FOLDED_FROM {
                 rank += past.len();
                 continue;

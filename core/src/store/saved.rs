@@ -1,4 +1,4 @@
-//! See [`crate::saved`]: the keyspace with its history, and compactions that have not ended.
+//! Serialization of the keyspace, its history and its pending compactions. See [`crate::saved`].
 use super::{
     Keyspace, KeyspaceHash, Record, Store,
     compactions::{Compactions, Job, Sum},
@@ -21,7 +21,7 @@ impl Saved for Record {
         for number in [main, sub, self.create_revision(), self.version(), self.lease()] {
             number.save(to);
         }
-        // A sum must not read large values.
+        // Skip verifying large values: computing a state checksum must not read them from disk.
         let is_large = self.has_large_value();
         to.value(if is_large { self.unverified_value() } else { self.value() }, is_large);
     }
@@ -36,7 +36,7 @@ impl Saved for Record {
     }
 }
 
-/// The history by key follows from that by revision.
+/// Only the change log is saved. The history tree is rebuilt from it on load.
 impl Saved for Keyspace {
     fn save(&self, to: &mut Writer<'_>) {
         let Keyspace {
@@ -77,7 +77,7 @@ impl Saved for Keyspace {
 
 saved!(tuple ByRevision(record));
 
-/// A hash reveals something about clients' values, so it is left out where they are hidden.
+/// A hash leaks information about client values, so it is saved as 0 when values are redacted.
 fn save_hash(hash: u32, to: &mut Writer<'_>) {
     let hash = if to.has_real_values() { hash } else { 0 };
     hash.save(to);

@@ -1,19 +1,20 @@
-//! Decides which cold records share their key with other revisions.
+//! Decides which cold records share their key's allocation with other revisions.
 //!
-//! The first revision of a key has it inline: most keys have only one, and a search then follows no further pointer.
+//! A key's first revision stores it inline: most keys have only one revision, and a search then saves a pointer
+//! dereference.
 use super::{Keyspace, Record, head::SharedKey, order::At};
 use crate::{crc32c, meter};
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
-/// A shorter key takes hardly more memory than the pointer to it.
+/// The minimum length of a shared key. A shorter key takes hardly more memory than a pointer to it.
 pub(super) const SHARED_FROM: usize = 20;
 
-/// The shared keys that were made for one file, by checksum. Of two keys with one checksum, the second stays inline.
+/// The keys interned for one file, by checksum. On a checksum collision, the second key stays inline.
 #[derive(Default)]
 pub(super) struct SharedKeys(BTreeMap<u32, SharedKey>);
 
 impl SharedKeys {
-    /// For a key that has an earlier revision.
+    /// Interns a key that has an earlier revision. Returns `None` if the key is too short or its checksum collides.
     pub fn intern(&mut self, key: &[u8]) -> Option<SharedKey> {
         if key.len() < SHARED_FROM {
             return None;
@@ -23,10 +24,10 @@ impl SharedKeys {
         (shared.slice == *key).then(|| shared.clone())
     }
 
-    /// For a hot record of `keyspace`.
+    /// Returns the shared key for a hot record of `keyspace`, or `None` if the key should stay inline.
     pub fn of_record(&mut self, record: &Record, keyspace: &Keyspace) -> Option<SharedKey> {
         let key = record.key();
-        // Version 1 has a predecessor only if the key was deleted before. A bulk load is spared the search.
+        // Version 1 has a predecessor only if the key was deleted before, so skip the lookup in a bulk load.
         if key.len() < SHARED_FROM || record.version() == 1 && keyspace.records() < 2 * keyspace.len() {
             return None;
         }
@@ -44,12 +45,13 @@ impl SharedKeys {
     }
 }
 
-/// The keys of a file so far, as a Bloom filter with two bits in one word. A false positive only wastes an allocation.
+/// A Bloom filter of the keys read from a file so far, with two bits in one word per hash. A false positive only wastes
+/// an allocation.
 #[derive(Debug, Default)]
 pub(super) struct SeenKeys(Vec<u64>);
 
 impl SeenKeys {
-    /// Eight bits or more for each row, up to 8 MiB.
+    /// Sizes the filter for a file of `len` bytes: at least eight bits per row, up to 8 MiB.
     pub fn for_file(len: u64) -> SeenKeys {
         SeenKeys(vec![0; (len / 512).clamp(1, 1 << 20) as usize])
     }
@@ -61,7 +63,7 @@ impl SeenKeys {
     }
 
     fn set(&mut self, sum: u32) -> bool {
-        // A CRC is linear, and keys often are consecutive.
+        // Mix the bits, because a CRC is linear and keys are often consecutive.
         let hash = u64::from(sum).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let place = ((hash >> 32) * self.0.len() as u64) >> 32;
         let Some(word) = self.0.get_mut(place as usize) else { return false };

@@ -1,8 +1,8 @@
-//! Reads a pair as [`Record::stored_value`](super::Record::stored_value) writes it, without copying anything.
+//! Zero-copy decoding of the rows that [`Record::write_backend_value`](super::Record::write_backend_value) writes.
 #![deny(clippy::indexing_slicing)]
 use detcd_proto::{Message, mvccpb::KeyValue};
 
-/// Absent fields are empty or 0.
+/// A `KeyValue` that borrows from a backend row. Absent fields are empty or 0.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StoredPair<'a> {
     pub key: &'a [u8],
@@ -14,7 +14,8 @@ pub struct StoredPair<'a> {
 }
 
 impl<'a> StoredPair<'a> {
-    /// Accepts only etcd's encoding: another one of the same pair would give this member another hash than the others.
+    /// Accepts only etcd's canonical encoding. Any other encoding would make this member's keyspace hash differ from
+    /// its peers'.
     pub fn decode(row: &'a [u8]) -> Result<StoredPair<'a>, &'static str> {
         StoredPair::canonical(row).ok_or_else(|| match KeyValue::decode(row) {
             Ok(_) => "a pair in another encoding than etcd's",
@@ -34,7 +35,8 @@ impl<'a> StoredPair<'a> {
     }
 }
 
-/// The field with this tag, empty if another one follows. None: it is there and empty, or ends too early.
+/// Consumes bytes field `tag`, or returns an empty slice if it is absent. Returns `None` if the field is truncated or
+/// explicitly empty, which is not canonical.
 fn bytes<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let Some(field) = rest.strip_prefix(&[tag << 3 | 2]) else { return Some(&[]) };
     *rest = field;
@@ -50,7 +52,7 @@ fn number(rest: &mut &[u8], tag: u8) -> Option<i64> {
     varint(rest).filter(|number| *number != 0).map(|number| number as i64)
 }
 
-/// None if there is a shorter encoding of the same number.
+/// Consumes a varint. Returns `None` unless it is minimally encoded.
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {

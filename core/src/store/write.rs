@@ -4,24 +4,26 @@ use crate::{KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
-/// The tombstones of this many keys are packed: a block then takes less memory than their allocations.
+/// Deleting at least this many keys packs the tombstones into a block, which then takes less memory than separate
+/// allocations.
 const PACKED_FROM: usize = 8;
 
-/// The keyspace and the right to change it.
+/// The mutable owner of the keyspace.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     pub(super) keyspace: Keyspace,
     pub(super) scratch: Vec<u8>,
-    /// Values that the newest checkpoint or spill file holds and that are still elsewhere.
+    /// The relocations in progress, which move values to the newest checkpoint and to the newest spill file.
     pub(super) to_checkpoint: Option<Relocation>,
     pub(super) to_spill: Option<Relocation>,
-    /// The length of the log entry being applied: its values are slices of it. 0 if each has a buffer of its own.
+    /// The size of the log entry being applied, whose buffer the written values share. 0 if each value has a separate
+    /// buffer.
     pub(crate) entry_bytes: usize,
     pub(crate) bugs: SeededBugs,
     pub(super) written: Written,
 }
 
-/// The amount of some writes.
+/// Counters of the records and bytes written to the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
     /// New records, tombstones included.
@@ -30,7 +32,7 @@ pub struct Written {
     pub puts: usize,
     /// The sum of [`Record::stored_len`].
     pub bytes: u64,
-    /// The sum of [`Record::visits`].
+    /// The total [`Record::visit_cost`] of the new records.
     pub visits: usize,
 }
 
@@ -43,7 +45,7 @@ impl Store {
         Store { keyspace: Keyspace { bugs, ..keyspace }, bugs, ..Store::default() }
     }
 
-    /// Remembers the hashes of this many compactions.
+    /// Sets how many compaction hashes to keep.
     pub fn with_hashes(mut self, max: usize) -> Store {
         Arc::make_mut(&mut self.keyspace.compactions).hashes_max = max;
         self
@@ -53,25 +55,25 @@ impl Store {
         &self.keyspace
     }
 
-    /// Begins the changes of one request, which share one revision.
+    /// Begins a write transaction. All its changes share one revision.
     pub fn begin(&mut self) -> Write<'_> {
         self.resume(Vec::new())
     }
 
-    /// Continues the revision for which [`Write::finish`] returned these changes. No other write may come between.
+    /// Continues the revision for which [`WriteTxn::finish`] returned `changes`. No other write may happen in between.
     pub fn resume(&mut self, changes: Vec<Change>) -> Write<'_> {
         let main = self.keyspace.revision + i64::from(changes.is_empty());
         Write { store: self, main, changes }
     }
 
-    /// The writes since the last call.
+    /// Returns and resets the write counters.
     pub fn take_written(&mut self) -> Written {
         core::mem::take(&mut self.written)
     }
 }
 
-/// The changes of one revision in the making. Each one is in the keyspace at once and cannot be taken back: check
-/// before writing.
+/// A write transaction that builds one revision. Each change takes effect immediately and cannot be rolled back, so
+/// validate before writing.
 pub struct Write<'a> {
     store: &'a mut Store,
     main: i64,
@@ -83,22 +85,22 @@ impl Write<'_> {
         &self.store.keyspace
     }
 
-    /// The revision before the first change of this write; after it, the new one.
+    /// The keyspace's current revision. It advances with this transaction's first change.
     pub fn revision(&self) -> i64 {
         self.store.keyspace.revision
     }
 
-    /// The revision that the changes get.
+    /// The revision assigned to this transaction's changes.
     pub fn next_revision(&self) -> i64 {
         self.main
     }
 
-    /// Returns the pair that was replaced.
+    /// Puts a key, and returns its previous record, if any.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Option<Record> {
         self.put_shared(key, &Bytes::copy_from_slice(value), lease)
     }
 
-    /// Like [`Write::put`], but shares a large value instead of copying it.
+    /// Like [`WriteTxn::put`], but shares a large value instead of copying it.
     pub fn put_shared(&mut self, key: &[u8], value: &Bytes, lease: i64) -> Option<Record> {
         let prev = self.keyspace().get(key, 0).cloned();
         let (create_revision, version) =
@@ -108,19 +110,19 @@ impl Write<'_> {
         prev
     }
 
-    /// Returns the pair that was deleted.
+    /// Deletes a key, and returns its last record if it existed.
     pub fn delete(&mut self, key: &[u8]) -> Option<Record> {
         let prev = self.keyspace().get(key, 0).cloned()?;
         self.record(self.next_place(), key, &Bytes::new(), Some(prev.clone()));
         Some(prev)
     }
 
-    /// Deletes in key order; returns the deleted pairs.
+    /// Deletes the keys in `range` in key order, and returns their last records.
     pub fn delete_range(&mut self, range: &KeyRange) -> Vec<Record> {
         self.delete_first(range, usize::MAX)
     }
 
-    /// Like [`Write::delete_range`], for at most `max` pairs.
+    /// Like [`WriteTxn::delete_range`], but deletes at most `max` keys.
     pub fn delete_first(&mut self, range: &KeyRange, max: usize) -> Vec<Record> {
         let pairs = self.store.keyspace.range(range, 0);
         if self.changes.is_empty() {
@@ -131,12 +133,12 @@ impl Write<'_> {
         deleted
     }
 
-    /// Makes room for more changes. A list that doubles would need three times their memory for a moment.
+    /// Reserves room for more changes. Growing by doubling would briefly need three times their memory.
     pub fn reserve(&mut self, changes: usize) {
         self.changes.reserve_exact(changes);
     }
 
-    /// Deletes different pairs of the newest state.
+    /// Deletes the keys of `pairs`, which must be distinct live records.
     pub fn delete_pairs(&mut self, pairs: &[Record]) {
         if pairs.len() < PACKED_FROM {
             for pair in pairs {
@@ -144,7 +146,7 @@ impl Write<'_> {
             }
             return;
         }
-        // Tombstones have no values, so they are cold without a file.
+        // Tombstones have no values, so they can be packed as cold records without a backing file.
         let (mut packer, first) = (Packer::new(true), self.next_place());
         for (pair, sub) in pairs.iter().zip(first.sub..) {
             packer.add_parts(Meta { sub, ..first }, (pair.key(), pair.shared_key().cloned()), 0, &[], 0);
@@ -154,7 +156,7 @@ impl Write<'_> {
         }
     }
 
-    /// The changes in order; none if the revision did not move.
+    /// Returns the transaction's changes in order. If there are none, the revision has not advanced.
     pub fn finish(self) -> Vec<Change> {
         self.changes
     }
@@ -163,10 +165,10 @@ impl Write<'_> {
         Meta { main: self.main, sub: self.changes.len() as i64, ..Meta::default() }
     }
 
-    /// `replaced` is the pair that is there now.
+    /// Creates and stores a record. `replaced` is the key's current live record.
     fn record(&mut self, meta: Meta, key: &[u8], value: &Bytes, replaced: Option<Record>) {
         let Store { scratch, entry_bytes, .. } = &mut *self.store;
-        // A value must not keep a buffer in memory that is mostly something else.
+        // Copy a value that is less than half of its log entry, so that it does not pin the whole buffer.
         let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
         let own = is_small_part.then(|| Bytes::copy_from_slice(value));
         let value = own.as_ref().unwrap_or(value);
@@ -183,7 +185,7 @@ impl Write<'_> {
         written.puts += usize::from(!record.is_tombstone());
         written.bytes += keyspace.bytes - bytes_before;
         written.visits += Record::visits_for(value_len);
-        // Events tell of the pair before the revision, not of one that this revision made itself.
+        // An event's `prev_kv` is the value before this revision, never a value written earlier in the same revision.
         let prev = match replaced {
             Some(replaced) if replaced.mod_revision() < self.main => Some(replaced),
             _ if self.changes.is_empty() => None,

@@ -1,4 +1,4 @@
-//! Accounts for every entry of a damaged WAL: kept, superseded or lost.
+//! Salvage: classifies every entry of a damaged WAL as kept, superseded or lost.
 use super::{
     Damage, LearnerLimit, SegmentName, Start,
     damage::Why,
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use core::ops::{Range, RangeInclusive};
 use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry};
 
-/// The facts from the files beside the WAL. The default stands for no checkpoint.
+/// The checkpoint that salvage starts from, as found in the files beside the WAL. The default means no checkpoint.
 #[derive(Clone, Debug, Default)]
 pub struct Base {
     /// The last entry in the checkpoint, and the members and voters at that entry.
@@ -25,7 +25,8 @@ pub struct Base {
     pub named_index: u64,
 }
 
-/// Each index after `start`, up to the last one that is known to have existed, is either in `kept` or in `lost`.
+/// The result of analyzing a damaged WAL. Every index after `checkpoint_index`, up to the last known index, is in
+/// either `kept_entries` or `lost_ranges`.
 #[derive(Clone, Debug)]
 pub struct Account {
     pub owner: Option<Metadata>,
@@ -37,54 +38,55 @@ pub struct Account {
     pub lost: Vec<RangeInclusive<u64>>,
     pub superseded: Vec<Superseded>,
     pub strays: Vec<Stray>,
-    /// The places where one bit had flipped. The records there are as they were written.
+    /// The locations of corrected single-bit errors. These records are fully recovered.
     pub mended: Vec<Damage>,
-    /// The places where the next record is unreadable, in the order of the files.
+    /// The locations of unreadable records, in file order.
     pub damages: Vec<Damage>,
     pub end: End,
     pub learner_limits: Vec<LearnerLimit>,
 }
 
-/// Whether entries may have followed the last known index.
+/// How the WAL ends, which tells whether entries after the last known index may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// No: the WAL ends cleanly or in a torn write.
+    /// The WAL ends cleanly or in a torn write, so no acknowledged entry followed.
     Whole,
     Damaged(Damage),
-    /// There is no segment.
+    /// No WAL segment exists.
     NoLog,
 }
 
-/// Intact records that were not used.
+/// A run of intact WAL records that salvage did not use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stray {
     pub kind: StrayKind,
     pub segment: SegmentName,
     pub offset: u64,
-    /// The lowest and highest index of their entries.
+    /// The lowest and highest entry index in these records.
     pub indices: Option<RangeInclusive<u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StrayKind {
-    /// They add nothing to the checkpoint and the kept entries.
+    /// The records add nothing to the checkpoint and the kept entries.
     Stale,
     Foreign,
-    /// They belong to a torn write, which was never acknowledged.
+    /// The records belong to a torn write, which was never acknowledged.
     Torn,
-    /// They may be this member's, and so count as a loss.
+    /// The records may be this member's, but that is unproven, so they count as data loss.
     Unverified,
 }
 
 impl Account {
-    /// Whether something that may have been acknowledged is not kept.
+    /// Whether salvage may lose acknowledged entries.
     pub fn has_loss(&self) -> bool {
         let is_unverified = |stray: &Stray| stray.kind == StrayKind::Unverified;
         !self.lost.is_empty() || self.end != End::Whole || self.strays.iter().any(is_unverified)
     }
 }
 
-/// `segments` are in ascending order. `apply_unverified`: take [`StrayKind::Unverified`] records for this member's.
+/// Works out which entries of a WAL can be salvaged. `segments` must be in ascending order. `apply_unverified` treats
+/// [`UnusedReason::Unverified`] records as this member's.
 pub fn account(
     segments: &[(SegmentName, Bytes)],
     base: &Base,
@@ -112,7 +114,7 @@ struct Wal<'a> {
     segments: &'a [(SegmentName, Bytes)],
     base: &'a Base,
     owner: Option<Metadata>,
-    /// In the order of their ends.
+    /// The runs of intact records, sorted by the position of their last record.
     runs: Vec<(&'a Run, Origin)>,
     damages: Vec<Damage>,
     bugs: SeededBugs,
@@ -121,7 +123,7 @@ struct Wal<'a> {
 impl<'a> Wal<'a> {
     fn account(&self) -> Account {
         let (newest, is_whole) = self.newest();
-        // Like the member, salvage drops what a power failure has left of its last write.
+        // Like normal recovery, salvage drops the remains of a last write that a power failure has torn.
         let is_torn = |run: &Run, origin| {
             let is_after =
                 |newest: &Run| run.first().at > newest.last().at && !is_leftover(run, origin, newest);
@@ -137,7 +139,8 @@ impl<'a> Wal<'a> {
         for (run, origin) in unused {
             let kind = match origin {
                 Origin::Copy => StrayKind::Stale,
-                // Before the first commit, the list of members may be incomplete.
+                // Before the first commit the member list may be incomplete, so a run that looks foreign may be this
+                // member's.
                 Origin::Foreign if commit == 0 && run.head.is_none() => StrayKind::Unverified,
                 Origin::Foreign => StrayKind::Foreign,
                 Origin::Ours | Origin::Unverified if is_torn(run, origin) => StrayKind::Torn,
@@ -159,7 +162,8 @@ impl<'a> Wal<'a> {
         }
         damages.sort_by_key(|damage| (damage.segment, damage.offset));
 
-        // A segment's name tells the last index before it, unless a later entry or a snapshot has replaced that one.
+        // A segment's name proves that the index before its first existed, unless a later entry or a snapshot has
+        // replaced it.
         let last_entry =
             newest.and_then(|run| run.records.iter().rfind(|it| matches!(it.content, Content::Entry(_))));
         let later =
@@ -194,7 +198,7 @@ impl<'a> Wal<'a> {
         }
     }
 
-    /// The run that the member wrote last, and whether the WAL ends there cleanly or in a torn write.
+    /// Returns the run of records that the member wrote last, and whether it is the WAL's true end, clean or torn.
     fn newest(&self) -> (Option<&'a Run>, bool) {
         let mut newest: Option<&Run> = None;
         for &(run, _) in self.runs.iter().filter(|(_, origin)| *origin == Origin::Ours) {
@@ -208,11 +212,11 @@ impl<'a> Wal<'a> {
         (newest, self.bugs.has(SeededBug::SalvageHidesDamagedEnd))
     }
 
-    /// Whether nothing but a torn write and stale or foreign blocks follow the run.
+    /// Whether `run` is the WAL's true end: only a torn write and stale or foreign disk blocks follow it.
     fn ends_wal(&self, run: &Run) -> bool {
         let (last, Position { segment, offset: at }) = (run.last(), run.last().end());
         let [(name, bytes)] = &self.segments[segment..] else { return false };
-        // A run that may be older than a run before it may be a misplaced block, in the place of the real end.
+        // A run that looks older than a preceding run may be a misdirected write that overwrote the WAL's true end.
         let term = |run: &Run| {
             let (entry, state) = (run.entries().next_back(), run.states().next_back());
             entry.map(|entry| entry.term).max(state.map(|state| state.term))
@@ -233,13 +237,14 @@ impl<'a> Wal<'a> {
             crc: last.crc,
             last_index: indices.max().map_or(u64::MAX, |index| index.max(name.first_index.saturating_sub(1))),
         };
-        // A block directly after the run may have overwritten its continuation: ignore only blocks after the zeros or the
-        // torn frame that end the run.
+        // A disk block directly after the run may have overwritten its continuation. So ignore leftover blocks only
+        // after the zeros or the torn frame that end the run.
         let from = Header::read(bytes, at).map_or((at + 1).next_multiple_of(SECTOR), |torn| torn.next());
         let later = self.runs.iter().filter(|(other, _)| other.last().at > last.at);
         let (leftovers, others): (Vec<_>, Vec<_>) =
             later.partition(|(other, origin)| is_leftover(other, *origin, run));
-        // The torn frame is misplaced if the member's later records lie in its body, or its run also ends elsewhere.
+        // The torn frame comes from a misdirected write if this member's later records lie inside its body, or an
+        // earlier run ends with the same CRC.
         let is_in_body =
             |(other, origin): &(&Run, Origin)| *origin == Origin::Ours && span(other, segment).start < from;
         let ends_alike =
@@ -274,14 +279,15 @@ impl<'a> Wal<'a> {
         }
         let indices = newest.entries().map(|entry| entry.index).chain(newest.marks().map(|mark| mark.index));
         let named = self.segments[newest.last().at.segment].0.first_index.saturating_sub(1);
-        // One block after a hole may be a misplaced block, in the place of the real end.
+        // A single disk block after a damaged region may be a misdirected write that overwrote the WAL's true end.
         let is_one_block = newest.bytes() <= BLOCK;
-        // Hard states alone do not tell how many entries a hole before them held.
+        // Hard states alone do not tell how many entries a damaged region before them held.
         let is_counted = newest.entries().next().is_some() || newest.head.is_some();
-        // Entries below the name of their segment may be a misplaced block, in the place of the real end.
+        // Entries below the index in their segment's name may be a misdirected write that overwrote the WAL's true end.
         let is_in_place = newest.entries().next_back().is_none_or(|last| last.index > named);
-        // Records of this member within or after the newest run are a torn write or an old block only if nothing else is
-        // wrong. Beside other damage, they may be what a misplaced block has left of the real end.
+        // This member's unused records within or after the newest run count as a torn write or a stale block only if
+        // nothing else is damaged. Otherwise they may be remains of the true end, partly overwritten by a misdirected
+        // write.
         let first = self.damage(newest.first().at, Why::Frame);
         let is_near = |stray: &Stray| {
             stray.kind != StrayKind::Foreign && (stray.segment, stray.offset) > (first.segment, first.offset)
@@ -291,7 +297,7 @@ impl<'a> Wal<'a> {
         }
         match damages.iter().rfind(is_before) {
             Some(hole) if is_one_block || !is_counted || !is_in_place => End::Damaged(hole.clone()),
-            // The member wrote the checkpoint's entries or its mark, so the WAL was longer.
+            // The WAL must have been longer: the member wrote either the checkpoint's entries or its snapshot record.
             _ if indices.fold(named, u64::max) < self.base.start.index => {
                 End::Damaged(Damage { why: Why::SnapshotMissing, ..end })
             }
@@ -304,13 +310,13 @@ impl<'a> Wal<'a> {
     }
 }
 
-/// The bytes of a run in its last segment.
+/// The byte range that a run occupies in its last segment.
 fn span(run: &Run, segment: usize) -> Range<usize> {
     let first = run.first().at;
     (if first.segment == segment { first.offset } else { 0 })..run.last().end().offset
 }
 
-/// Whether `run` is known not to continue `newest`.
+/// Whether `run` is foreign or stale data, and so cannot be a continuation of `newest`.
 fn is_leftover(run: &Run, origin: Origin, newest: &Run) -> bool {
     match origin {
         Origin::Foreign => true,
@@ -319,7 +325,7 @@ fn is_leftover(run: &Run, origin: Origin, newest: &Run) -> bool {
     }
 }
 
-/// Whether `run` was written before `other`, whatever their positions.
+/// Whether terms and indices show that `run` was written before `other`, regardless of their file positions.
 fn is_older(run: &Run, other: &Run) -> bool {
     let last_state = |run: &Run| run.states().next_back().map(|state| (state.term, state.commit));
     let (state, other_state) = (last_state(run), last_state(other));
@@ -327,7 +333,7 @@ fn is_older(run: &Run, other: &Run) -> bool {
         return state < other_state;
     }
     let Some(entry) = run.entries().next_back() else { return false };
-    // No entry is written at a committed index.
+    // A committed index is never written again, so an entry at or below the commit index of `other` predates it.
     other_state.is_some_and(|(_, commit)| entry.index <= commit && state.is_none())
         || other.entries().next_back().is_some_and(|later| {
             (entry.term == later.term && entry.index < later.index)
@@ -335,12 +341,12 @@ fn is_older(run: &Run, other: &Run) -> bool {
         })
 }
 
-/// Compares a run that is not proven to be this member's with the entries that are.
+/// Classifies a run of unproven origin by comparing it with the `kept` entries, which are proven to be this member's.
 fn judge(run: &Run, kept: &[Entry], start: u64, commit: u64) -> StrayKind {
     let held =
         |entry: &Entry| kept.binary_search_by_key(&entry.index, |kept| kept.index).ok().map(|at| &kept[at]);
     let last_index = kept.last().map_or(0, |entry| entry.index).max(commit);
-    // A leader creates one entry at each index.
+    // A leader creates one entry per index, so a different entry with the same index and term is from another cluster.
     if run.entries().any(|entry| held(entry).is_some_and(|held| held.term == entry.term && held != entry)) {
         StrayKind::Foreign
     } else if run.states().all(|state| state.commit <= last_index)
@@ -355,7 +361,7 @@ fn judge(run: &Run, kept: &[Entry], start: u64, commit: u64) -> StrayKind {
     }
 }
 
-/// The indices after `start` and up to `last` that `kept` lacks.
+/// The index ranges in `start + 1..=last` that are missing from `kept`.
 fn holes(start: u64, kept: &[Entry], last: u64) -> Vec<RangeInclusive<u64>> {
     let (mut holes, mut next) = (Vec::new(), start + 1);
     for index in kept.iter().map(|entry| entry.index).chain([last.saturating_add(1)]) {

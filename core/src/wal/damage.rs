@@ -1,9 +1,9 @@
-//! Errors of a log that cannot be trusted, in etcd's words where etcd has some.
+//! WAL corruption errors. They use etcd's messages where etcd has an equivalent.
 use super::SegmentName;
 use alloc::string::String;
 use core::fmt;
 
-/// More is wrong with the log than a torn end.
+/// WAL corruption that is more than a torn tail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     pub segment: SegmentName,
@@ -15,7 +15,7 @@ pub struct Damage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
     Crc,
-    /// An unreadable frame with good log after it, or in a place that was synced.
+    /// An unreadable frame that is followed by valid records, or lies in a region that was fsynced.
     Frame,
     UnknownRecord(i64),
     Decode(String),
@@ -23,7 +23,7 @@ pub enum Why {
     MetadataMissing,
     SnapshotMissing,
     SnapshotMismatch,
-    /// The state at this entry was restored or installed as a snapshot; no entry leads to it.
+    /// The state at `index` came from a restored or installed snapshot, and cannot be rebuilt from WAL entries.
     ImageOnly {
         index: u64,
     },
@@ -31,7 +31,7 @@ pub enum Why {
         have: u64,
         found: u64,
     },
-    /// Segment numbers do not follow each other.
+    /// The segments' sequence numbers have a gap.
     SegmentMissing {
         expected_seq: u64,
     },

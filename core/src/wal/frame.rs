@@ -1,4 +1,4 @@
-//! The frame of one record, and the checksum that chains records together.
+//! The framing of WAL records, and the rolling CRC that chains them.
 #![deny(clippy::indexing_slicing)]
 pub use crate::crc32c::chain;
 use crate::varint;
@@ -6,14 +6,14 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, raftpb, walpb};
 
-/// The length word before each record, in bytes.
+/// The size of the length word that precedes each record, in bytes.
 pub const WORD: usize = 8;
 /// The fields before a record's data take at most this many bytes.
 pub const FIELDS: usize = 14;
 /// Disks write whole sectors, and file systems allocate whole blocks.
 pub const SECTOR: usize = 512;
 pub const BLOCK: usize = 4096;
-/// No record is this long; a greater length is damage and must not be allocated.
+/// The maximum record size. A greater length indicates corruption and must not be allocated.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +33,11 @@ impl Kind {
     }
 }
 
-/// The write that a frame belongs to. It tells a write that power failure has interrupted from damage to synced ones
-/// (`tear`), and is in the bits of the length word that etcd ignores.
+/// Identifies the WAL write that a frame belongs to, so that `tear` can distinguish a torn write from corruption of
+/// fsynced data. Stored in bits of the length word that etcd ignores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
-    /// Counts the writes from 1 to 7, again and again; 0 in logs of etcd and of versions without stamps.
+    /// The write's sequence number, cycling through 1 to 7. It is 0 in WALs from etcd and from releases without stamps.
     pub write: u8,
     /// The frame is the last one of its write.
     pub is_last: bool,
@@ -46,7 +46,7 @@ pub struct Stamp {
 impl Stamp {
     const WRITES: u8 = 7;
 
-    /// The number of the write that the next frame belongs to. Behind a log without stamps, it is the first one.
+    /// The write sequence number of the next frame. After an unstamped frame, it is 1.
     pub fn next_write(self) -> u8 {
         match self {
             Stamp { write: 0, .. } => 1,
@@ -55,7 +55,7 @@ impl Stamp {
         }
     }
 
-    /// Whether a stamped frame after this one begins a write.
+    /// Whether this frame can be the end of a write: it is marked as last, or is unstamped.
     pub(super) fn may_end_write(self) -> bool {
         self.is_last || self.write == 0
     }
@@ -69,14 +69,14 @@ impl Stamp {
     }
 }
 
-/// The length word without a stamp: the length, and the size of the padding in the top byte.
+/// Encodes an unstamped length word: the record's length, with the padding size in the top byte.
 fn word_of(length: usize) -> u64 {
     let padding = length.wrapping_neg() % WORD;
     let mark = if padding == 0 { 0 } else { 0x80 | padding as u64 };
     length as u64 | (mark << 56)
 }
 
-/// The length of the record and the stamp of the frame. None for a word that no writer makes.
+/// Decodes a length word into the record's length and the frame's stamp. Returns `None` if the word is invalid.
 pub fn read_word(word: u64) -> Option<(usize, Stamp)> {
     let stamp = Stamp::of(word);
     let length = usize::try_from(word & ((1 << 56) - 1)).ok()?;
@@ -103,8 +103,8 @@ pub fn encode(kind: Kind, crc: u32, data: Option<&[u8]>, write: u8, out: &mut al
     out.get_mut(start..start + WORD).expect("reserved above").copy_from_slice(&word.to_le_bytes());
 }
 
-/// Completes the stamped frames of one write: the last frame is marked, and the padding of each frame gets the distance to
-/// the start of the write if it fits (see [`Header::write_start`]).
+/// Finalizes the stamped frames of one write: marks the last frame, and stores each frame's distance from the start of
+/// the write in its padding, if it fits (see [`FrameHeader::write_start`]).
 pub fn seal(write: &mut [u8]) {
     let (words, _) = write.as_chunks_mut::<WORD>();
     let (mut at, mut last) = (0, 0);
@@ -123,7 +123,7 @@ pub fn seal(write: &mut [u8]) {
     }
 }
 
-/// The CRC-32C of a write with zeros as its padding, which is the same for all versions of the format.
+/// The CRC-32C of a WAL write with its padding zeroed, so that the result is the same in all versions of the format.
 pub fn checksum_without_padding(mut write: &[u8]) -> u32 {
     let mut crc = 0;
     while let Some(word) = word_at(write, 0) {
@@ -136,7 +136,7 @@ pub fn checksum_without_padding(mut write: &[u8]) -> u32 {
     chain(crc, write)
 }
 
-/// The words of a frame after its length word, and the bits of padding among them.
+/// Decodes a length word into the size of the frame's body in 8-byte words, and of its padding in bits.
 fn body_of(word: u64) -> (usize, u64) {
     ((word as u32 as usize).div_ceil(WORD), (word >> 56 & 7) * 8)
 }
@@ -145,8 +145,8 @@ pub fn word_at(segment: &[u8], at: usize) -> Option<u64> {
     segment.get(at..)?.first_chunk::<WORD>().map(|word| u64::from_le_bytes(*word))
 }
 
-/// The start of a frame whose length word agrees with the fields of its record. Other bytes do not look like that by
-/// chance. The rest of the frame may be damaged, or lie beyond the end of the file.
+/// The start of a frame whose length word agrees with its record's fields, which random bytes practically never do. The
+/// rest of the frame may be corrupt or truncated.
 #[derive(Clone, Debug)]
 pub struct Header {
     pub at: usize,
@@ -170,20 +170,20 @@ impl Header {
         self.data.end.next_multiple_of(WORD)
     }
 
-    /// The offset at which the frame's write began, if the padding tells: it holds 1 + the distance in words. Negative if
-    /// the frame was written elsewhere.
+    /// The offset at which this frame's write began, if recorded: the padding holds 1 + the distance in words. A
+    /// negative result means that the frame is misplaced.
     pub fn write_start(&self, segment: &[u8]) -> Option<i64> {
         let padding = segment.get(self.data.end..self.next())?;
         let place = padding.iter().rev().fold(0, |place, byte| place << 8 | i64::from(*byte));
         (place > 0).then(|| self.at as i64 - (place - 1) * WORD as i64)
     }
 
-    /// Whether the data are those that were written after a record with the checksum `before`.
+    /// Whether the frame's data continues the CRC chain from `previous_crc`.
     pub fn follows(&self, segment: &[u8], before: u32) -> bool {
         segment.get(self.data.clone()).is_some_and(|data| chain(before, data) == self.crc)
     }
 
-    /// The index of an entry, without a check of its data.
+    /// The Raft index of an entry record, read without verifying its CRC.
     pub fn entry_index(&self, segment: &[u8]) -> Option<u64> {
         let mut data = segment.get(self.data.start..).filter(|_| self.kind == Kind::Entry)?;
         number(&mut data, 0x08).and_then(|_| number(&mut data, 0x10)).and_then(|_| number(&mut data, 0x18))
@@ -213,7 +213,7 @@ pub fn decode(segment: &[u8], at: usize) -> Frame {
     })
 }
 
-/// Like [`decode`], but the record's data is a part of `segment` instead of a copy.
+/// Like [`decode`], but the record's data shares the buffer of `segment` instead of being copied.
 pub fn decode_shared(segment: &Bytes, at: usize) -> Frame {
     decode_body(segment, at, |body| match usual(segment.get(body.clone()).unwrap_or_default()) {
         Some((kind, crc, data)) => {
@@ -224,9 +224,8 @@ pub fn decode_shared(segment: &Bytes, at: usize) -> Frame {
     })
 }
 
-/// Type, checksum and place of the data, if the record has these fields in the order of their numbers and nothing else,
-/// as [`encode`] and etcd write it for all types but one. A start reads every record of the log, and this is cheaper than
-/// prost.
+/// Fast path that returns a record's type, CRC and data range, if it has exactly these fields in order. [`encode`] and
+/// etcd write all but CRC records that way. Startup reads every WAL record, and this is cheaper than prost.
 fn usual(record: &[u8]) -> Option<(i64, u32, Range<usize>)> {
     let fields = Fields::read(record)?;
     (fields.has_data && fields.data.end == record.len()).then_some((fields.kind, fields.crc, fields.data))
@@ -237,18 +236,18 @@ fn usual(record: &[u8]) -> Option<(i64, u32, Range<usize>)> {
 pub struct Fields {
     pub kind: i64,
     pub crc: u32,
-    /// Ends with the record. Empty without data.
+    /// The byte range of the data, which ends where the record ends. Empty if the record has no data.
     pub data: Range<usize>,
     pub has_data: bool,
 }
 
 impl Fields {
-    /// The record at the beginning of `bytes`, which tells its own length.
+    /// Parses the record at the start of `bytes`. Its length comes from its fields, so no length word is needed.
     pub fn read(bytes: &[u8]) -> Option<Fields> {
         Fields::announced(bytes).filter(|fields| fields.data.end <= bytes.len())
     }
 
-    /// Like [`Fields::read`], but the data may end beyond `bytes`.
+    /// Like [`RecordFields::read`], but the data may extend beyond `bytes`.
     #[inline]
     fn announced(bytes: &[u8]) -> Option<Fields> {
         let mut rest = bytes;
@@ -262,7 +261,7 @@ impl Fields {
     }
 }
 
-/// An entry, its data a part of `bytes`. Like [`usual`], it knows only the order in which etcd writes the fields.
+/// Zero-copy fast path for decoding a Raft entry. Like [`decode_record_fast`], it accepts only etcd's field order.
 pub fn usual_entry(bytes: &Bytes) -> Option<raftpb::Entry> {
     let mut rest = &bytes[..];
     let r#type = i32::try_from(number(&mut rest, 0x08)?).ok()?;
@@ -276,7 +275,7 @@ pub fn usual_entry(bytes: &Bytes) -> Option<raftpb::Entry> {
     (len == rest.len() as u64).then(|| raftpb::Entry { r#type, term, index, data: data() })
 }
 
-/// A hard state with its own fields alone.
+/// Fast path for decoding a hard state that has only term, vote and commit.
 pub fn usual_state(bytes: &[u8]) -> Option<raftpb::HardState> {
     let mut rest = bytes;
     let term = number(&mut rest, 0x08)?;
@@ -285,7 +284,7 @@ pub fn usual_state(bytes: &[u8]) -> Option<raftpb::HardState> {
     rest.is_empty().then_some(raftpb::HardState { term, vote, commit })
 }
 
-/// Takes a field with this tag from the beginning: a number, or the length of the bytes that follow.
+/// Consumes `tag` and the varint after it: a field's value or its length prefix.
 fn number(message: &mut &[u8], tag: u8) -> Option<u64> {
     let mut rest = message.strip_prefix(&[tag])?;
     let mut value = 0;
@@ -295,7 +294,7 @@ fn number(message: &mut &[u8], tag: u8) -> Option<u64> {
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             *message = rest;
-            // The tenth byte has room for one bit.
+            // The tenth byte of a 64-bit varint holds only one bit.
             return (shift < 63 || byte == 1).then_some(value);
         }
     }

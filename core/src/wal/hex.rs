@@ -3,7 +3,7 @@ use core::fmt;
 
 const DIGITS: usize = 16;
 
-/// Displays a number with its leading zeros. `{:016x}` writes each zero by itself.
+/// Displays a number as 16 zero-padded hex digits. Avoids `{:016x}`, which writes each padding zero separately.
 pub struct Hex(pub u64);
 
 impl fmt::Display for Hex {

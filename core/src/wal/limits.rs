@@ -1,11 +1,11 @@
-//! The value of `--max-learners` under which each learner was added. The flag differs between members and starts, and
-//! it decides what an entry does; replaying the log must decide the same way.
+//! Records the `--max-learners` value under which each learner was added. The flag can differ between members and
+//! restarts, and it decides an entry's outcome, which a WAL replay must reproduce.
 //!
-//! The limit follows the fields of a hard state, under tags that Raft does not use and etcd ignores.
+//! The limit is appended to a hard state, under protobuf tags that Raft does not use and etcd ignores.
 use alloc::vec::Vec;
 use detcd_proto::{Message, raftpb::HardState};
 
-/// The learners added up to entry `upto`, and after the previous limit, were added under this one.
+/// The `--max-learners` value that applied to the entries after the previous limit's, up to index `upto`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LearnerLimit {
     #[prost(uint64, tag = "1001")]
@@ -14,13 +14,13 @@ pub struct LearnerLimit {
     pub max: u64,
 }
 
-/// Encodes a hard state with its limit.
+/// Encodes a hard state, followed by the learner limit, if any.
 pub fn encode(state: &HardState, limit: Option<LearnerLimit>, out: &mut Vec<u8>) {
     state.encode(out).expect("a Vec grows as needed");
     limit.unwrap_or_default().encode(out).expect("a Vec grows as needed");
 }
 
-/// The limit after a hard state, if any.
+/// Decodes the learner limit that is appended to an encoded hard state, if any.
 pub fn decode(state: &[u8]) -> Option<LearnerLimit> {
     LearnerLimit::decode(state).ok().filter(|limit| limit.upto > 0)
 }

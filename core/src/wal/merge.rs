@@ -1,8 +1,9 @@
-//! Makes one log of the runs of a member. Positions in the files prove nothing, since blocks can be misplaced: Raft's
-//! invariants decide.
+//! Merges a member's runs of intact WAL records into one Raft log. Disk blocks can be misplaced, so the merge relies on
+//! Raft's invariants instead of file positions.
 //!
-//! The log is the one that the member had when it wrote its newest run. An entry is kept if it is proven to be in that log,
-//! and superseded if it contradicts such an entry. Any other entry may have been replaced inside a hole, and counts as lost.
+//! The result is the log that the member had when it wrote its newest run. An entry is kept if it is proven to be in
+//! that log, and superseded if it contradicts such an entry. Any other entry may have been overwritten by a record that
+//! is now unreadable, and counts as lost.
 use super::{
     FOUNDING_TERM, Start,
     account::Base,
@@ -25,7 +26,7 @@ pub struct Superseded {
 }
 
 pub struct Merged {
-    /// Ascending, after the checkpoint.
+    /// The salvaged entries after the checkpoint, by ascending index.
     pub kept: Vec<Entry>,
     pub superseded: Vec<Superseded>,
     /// The highest index that is known to be committed.
@@ -34,7 +35,7 @@ pub struct Merged {
     pub last_index: u64,
 }
 
-/// `runs` are in the order of their positions, and `newest` is one of them.
+/// Merges `runs`, which must be in file order, into one log. `newest` is the run among them that was written last.
 pub fn merge(
     runs: &[&Run],
     newest: Option<&Run>,
@@ -71,7 +72,7 @@ pub fn merge(
     log.terms.insert(index, term);
     log.accept(&candidates, |found| found.is_committed);
     let committed = log.clone();
-    // No leader replaces entries of its own log.
+    // A leader never overwrites its own log, so the entries from the last term's leader are final.
     log.accept(&candidates, |found| found.leader_term == last_term);
     let is_newest = |key: &Key| candidates[key].is_newest;
     if log.superseded.difference(&committed.superseded).any(is_newest) {
@@ -87,7 +88,7 @@ pub fn merge(
 
     let commit = marks().map(|mark| mark.0).chain(commits.values().copied()).fold(index, u64::max);
     let mut merged = Merged { kept: Vec::new(), superseded: Vec::new(), commit, last_index: commit };
-    // Writing an entry removes all later ones, also those of a higher term (Raft paper, figure 8).
+    // Writing an entry truncates all later entries, even if they have a higher term (Raft paper, figure 8).
     let written_last = candidates.iter().rfind(|(_, found)| found.is_newest).map(|(key, _)| key.0);
     let log_end = written_last.filter(|_| newest.is_some_and(|run| run.head.is_some())).unwrap_or(u64::MAX);
     let mut superseded = Vec::new();
@@ -97,7 +98,8 @@ pub fn merge(
             continue;
         }
         merged.last_index = merged.last_index.max(index);
-        // The first entries of a restored cluster only name the members; the state was in the checkpoint.
+        // Skip the first entries of a restored cluster: they only list the members, and the state was in the
+        // checkpoint.
         if log.terms.get(&index) == Some(&term) && index > restored && index <= log_end.max(commit) {
             merged.kept.push(found.entry.clone());
         }
@@ -109,25 +111,25 @@ pub fn merge(
     merged
 }
 
-/// Index and term.
+/// An entry's `(index, term)`.
 type Key = (u64, u64);
 
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     entry: &'a Entry,
-    /// The term of the entry before it, if its run has that entry.
+    /// The term of the preceding entry, if the same run contains it.
     previous_term: Option<u64>,
-    /// The leader that sent it had this term or a later one.
+    /// A lower bound on the term of the leader that sent this entry.
     leader_term: u64,
     is_committed: bool,
-    /// Its own run has replaced it.
+    /// Whether a later record in the same run overwrote this entry.
     is_replaced: bool,
-    /// It is in the log at the end of the newest run.
+    /// Whether this entry is in the log at the end of the newest run.
     is_newest: bool,
 }
 
 impl Candidate<'_> {
-    /// The same entry was also written `earlier`.
+    /// Combines the evidence from two copies of the same entry in the WAL.
     fn joined(self, earlier: Self) -> Self {
         Candidate {
             entry: if self.is_replaced { earlier.entry } else { self.entry },
@@ -140,7 +142,7 @@ impl Candidate<'_> {
     }
 }
 
-/// The highest commit index up to each term.
+/// Maps each term to the highest commit index recorded in or before it.
 fn commits<'a>(states: impl Iterator<Item = &'a HardState>) -> BTreeMap<u64, u64> {
     let mut commits = BTreeMap::new();
     for state in states {
@@ -155,17 +157,17 @@ fn commits<'a>(states: impl Iterator<Item = &'a HardState>) -> BTreeMap<u64, u64
     commits
 }
 
-/// Reads one run in the order in which it was written.
+/// Replays one run of WAL records in write order, to find its committed and overwritten entries.
 #[derive(Default)]
 struct Replay<'a> {
-    /// The end of the member's log, without a gap.
+    /// The contiguous suffix of the member's log at this point of the replay.
     tail: Vec<Candidate<'a>>,
     /// A snapshot from the leader may have replaced `tail`.
     is_doubtful: bool,
     closed: Vec<Candidate<'a>>,
     term: u64,
     commit: u64,
-    /// The cluster was restored from a snapshot, which holds the state at this index.
+    /// The index of the snapshot that the cluster was restored from, or 0.
     restored: u64,
 }
 
@@ -189,7 +191,7 @@ impl<'a> Replay<'a> {
         replay
     }
 
-    /// The place of an index in `tail`, or after it. None if it is before it.
+    /// The position of log index `index` in `tail`, possibly past its end. `None` if `tail` is empty or starts later.
     fn place(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.tail.first()?.entry.index)?).ok()
     }
@@ -197,10 +199,11 @@ impl<'a> Replay<'a> {
     fn entry(&mut self, entry: &'a Entry) {
         (self.is_doubtful, self.term) = (false, self.term.max(entry.term));
         match self.place(entry.index).filter(|place| *place <= self.tail.len()) {
-            // A member that had lost its state got the entry again.
+            // A duplicate: the member had lost its state and received the entry again.
             Some(place) if self.tail.get(place).is_some_and(|held| held.entry == entry) => return,
             Some(place) => self.replace_from(place),
-            // An overwrite that begins before this run. A member that had lost its state begins at a committed index.
+            // The entry overwrites the log from before the start of `tail`. A committed index would instead mean that
+            // the member had lost its state and is catching up.
             None if self.place(entry.index).is_none() && entry.index > self.commit.max(1) => {
                 self.replace_from(0)
             }
@@ -224,7 +227,7 @@ impl<'a> Replay<'a> {
             Some(held) => held.is_committed = true,
             None => self.is_doubtful = true,
         }
-        // See `Reader::state`.
+        // Only `snapshot restore` writes a vote in the bootstrap term, directly after the membership entries.
         let names_members = |held: &Candidate| held.entry.r#type == EntryType::EntryConfChange as i32;
         if state.term == FOUNDING_TERM && state.vote != 0 && is_last && self.tail.iter().all(names_members) {
             self.restored = state.commit;
@@ -243,7 +246,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The proven part of the member's log.
+/// The entries that are proven to be in the member's log, or to be superseded.
 #[derive(Clone)]
 struct Log {
     /// The term at each index.
@@ -252,7 +255,7 @@ struct Log {
 }
 
 impl Log {
-    /// Terms never fall within a log.
+    /// Whether an entry with this index and term is consistent with the log, in which terms never decrease.
     fn fits(&self, (index, term): Key) -> bool {
         self.terms.range(..=index).next_back().is_none_or(|(_, before)| *before <= term)
             && self.terms.range(index..).next().is_none_or(|(_, after)| term <= *after)
@@ -284,7 +287,7 @@ impl Log {
     }
 }
 
-/// Whether the owner was the only voter since the checkpoint: then every entry on its disk is committed.
+/// Whether the WAL's owner has been the only voter since the checkpoint. If so, every entry on its disk is committed.
 fn is_only_voter(runs: &[&Run], base: &Base, owner: Option<u64>) -> bool {
     let mut voters: BTreeSet<u64> = base.voters.iter().copied().collect();
     let mut votes = BTreeSet::new();
@@ -299,7 +302,7 @@ fn is_only_voter(runs: &[&Run], base: &Base, owner: Option<u64>) -> bool {
                 conf_change(entry).filter(|change| change.r#type == ConfChangeType::ConfChangeAddNode as i32);
             voters.extend(added.map(|change| change.node_id));
         }
-        // A member that was added inside a hole shows in a term that the owner did not win.
+        // If a voter's addition was lost to damage, it shows up as a term in which the owner did not vote for itself.
         let states = run.states().filter(|state| state.term > base.start.term.max(FOUNDING_TERM));
         votes.extend(states.map(|state| state.vote));
     }

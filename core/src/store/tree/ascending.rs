@@ -1,4 +1,4 @@
-//! Building a tree from all its entries at once.
+//! Bulk-loads a tree from sorted entries.
 use super::{
     Counted, Key, Tree,
     node::{Branch, Child, Leaf, MOST, Node},
@@ -6,10 +6,10 @@ use super::{
 use alloc::{sync::Arc, vec, vec::Vec};
 
 impl<K: Key, V: Counted> Tree<K, V> {
-    /// A tree of ascending entries with different keys. Inserting them one by one takes several times as long. The
-    /// nodes are full, except along the right edge.
+    /// Builds a tree from strictly ascending entries, several times faster than inserting them. All nodes are full,
+    /// except along the right edge.
     pub fn of_ascending(mut entries: impl Iterator<Item = (K, V)>) -> Self {
-        // Each node with the first key in it.
+        // The nodes of the level being built, each with its smallest key.
         let mut level: Vec<(K, Child<K, V>)> = Vec::new();
         loop {
             let (keys, values): (Vec<K>, Vec<V>) = entries.by_ref().take(MOST).unzip();

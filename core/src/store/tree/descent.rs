@@ -1,30 +1,30 @@
-//! The way from the root to a leaf, with few waits for memory.
+//! Root-to-leaf descent with few memory stalls.
 //!
-//! In a large tree a search spends most of its time on cache misses that depend on each other. So it asks for all lists
-//! of a node at once, and *guesses* each child by the heads alone, without following a key. The leaf shows whether the
-//! guesses were right. If it does not, an exact search follows.
+//! In a large tree, a search spends most of its time on dependent cache misses. So it prefetches all arrays of a node
+//! together, and *guesses* each child from the abbreviated keys alone, without dereferencing a key. If the leaf does
+//! not confirm the guesses, an exact search follows.
 use super::{
     Head, Key, Probe,
     node::{Branch, Leaf, LeafPosition, MOST, Node},
 };
 use core::hint::black_box;
 
-/// Entries of the lists in a line of the processor's cache: keys have two words, children three.
+/// Array elements per CPU cache line: a key takes two words, a child three.
 pub(super) const KEYS_IN_LINE: usize = 4;
 const HEADS_IN_LINE: usize = 8;
 const CHILDREN_IN_LINE: usize = 2;
 
-/// Searches whose cache misses overlap. A processor has room for about so many.
+/// The number of searches to prefetch together: roughly how many cache misses a CPU can have in flight.
 pub const FETCHED_TOGETHER: usize = 16;
 
-/// The position of the child in each branch, the root's in the lowest bits.
+/// A root-to-leaf path: the child index at each level, bit-packed with the root's in the lowest bits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Path(u64);
 
 impl Path {
     const STEP_BITS: u32 = MOST.next_power_of_two().ilog2();
 
-    /// `None` in a tree that is deeper than a path can be.
+    /// Extends the path with child `at`. Returns `None` if the tree is too deep for the path to fit in 64 bits.
     fn with_child(self, depth: u32, at: usize) -> Option<Path> {
         (depth < u64::BITS / Path::STEP_BITS).then(|| Path(self.0 | (at as u64) << (depth * Path::STEP_BITS)))
     }
@@ -36,7 +36,8 @@ impl Path {
     }
 }
 
-/// The number of heads up to that of these bytes, if they have the prefix of the node's keys.
+/// Estimates how many of a node's keys are at most `bytes`, from the abbreviated keys alone. Assumes that `bytes` has
+/// the node's common prefix.
 fn guess_cut<H: Head>(heads: &[H], skip: usize, bytes: &[u8]) -> usize {
     let head = H::of(bytes, skip);
     heads.partition_point(|other| *other <= head)
@@ -76,8 +77,8 @@ impl<K: Key, V> Node<K, V> {
         }
     }
 
-    /// The leaf with the last entry before the cut, the number of its entries before the cut, and the way there. `None`
-    /// if the guesses may have been wrong.
+    /// Descends by abbreviated keys alone. Returns the leaf with the last entry before `probe`, the probe's position in
+    /// that leaf, and the path to it. Returns `None` if the leaf cannot confirm the guess.
     pub fn guess(&self, probe: &impl Probe<K>) -> Option<(LeafPosition<'_, K, V>, Path)> {
         let bytes = probe.bytes().filter(|_| K::Head::IS_USED)?;
         let (mut node, mut path, mut depth, mut at_end) = (self, Path::default(), 0, true);
@@ -109,12 +110,13 @@ impl<K: Key, V> Node<K, V> {
 
     pub fn floor(&self, upto: &impl Probe<K>) -> Option<(&K, &V)> {
         let (leaf, cut) = self.guess(upto).map_or_else(|| self.search(upto), |(found, _)| found);
-        // A leaf's first key is the one its branch routed by, so only the first leaf can come out empty.
+        // A leaf's first key is the separator that led here, so only the leftmost leaf can have no entry before the
+        // probe.
         cut.checked_sub(1).map(|at| leaf.entry(at))
     }
 
-    /// Brings into the processor's cache what searches for the first [`FETCHED_TOGETHER`] of these keys will read. Each
-    /// loop is short and its reads are independent, so their misses overlap.
+    /// Prefetches the nodes and keys that searches for the first [`PREFETCH_BATCH`] `keys` will read. Each loop is
+    /// short and its loads are independent, so their cache misses overlap.
     pub fn fetch_paths<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let mut searches = [(self, &[][..]); FETCHED_TOGETHER];
         let count = searches.iter_mut().zip(keys).map(|((_, bytes), key)| *bytes = key).count();

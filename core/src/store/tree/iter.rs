@@ -1,7 +1,7 @@
-//! Double-ended iteration over an interval.
+//! Double-ended iteration over a range of the tree.
 //!
-//! An iterator holds two ranks and the leaves that they are in. When a leaf is used up, the next one is its neighbour
-//! in the lowest branch, or is found by its rank: a walk down the tree per such branch, and no stack.
+//! An iterator holds two ranks and their leaves. When a leaf is exhausted, the iterator moves to its sibling, or finds
+//! the next leaf by rank. That costs one descent per lowest-level branch and needs no stack.
 use super::{
     Counted, Key, Probe,
     node::{Child, LeafPosition, Measure, Node},
@@ -11,17 +11,18 @@ use crate::meter;
 pub struct Iter<'a, K: Key, V> {
     root: &'a Node<K, V>,
     select: fn(&'a Node<K, V>, usize) -> LeafPosition<'a, K, V>,
-    /// The position of the first value that the iterator sees, and of the last. A call for each value would cost more.
+    /// These functions find the first and the last value in a slice that the iterator yields. A per-value predicate
+    /// would cost more calls.
     first_seen: fn(&[V]) -> Option<usize>,
     last_seen: fn(&[V]) -> Option<usize>,
     size: fn(Measure) -> usize,
     /// The rank of the next entry from the front.
     next: usize,
-    /// The rank after the next entry from the back.
+    /// One past the rank of the next entry from the back.
     end: usize,
     /// The front leaf and the first position in it not visited yet.
     front: Option<LeafPosition<'a, K, V>>,
-    /// The leaves behind the front one in its branch, once the iterator has left its first leaf.
+    /// The right siblings of the front leaf. Empty until the iterator leaves its first leaf.
     neighbours: &'a [Child<K, V>],
     /// The back leaf and the number of positions in it not visited yet.
     back: Option<LeafPosition<'a, K, V>>,
@@ -83,7 +84,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         (self.select)(leaf, 0)
     }
 
-    /// Skips the entries before a cut.
+    /// Skips all entries before the position `before`.
     pub fn skip_to(&mut self, before: impl Probe<K>)
     where
         V: Counted,

@@ -1,11 +1,13 @@
-//! The lists in nodes, which keep little spare capacity.
+//! `Vec` helpers for tree nodes that keep spare capacity small.
 use super::node::MOST;
 use alloc::vec::Vec;
 
-/// Lists grow by this instead of doubling: most memory of a large tree is in half-full lists.
+/// A node's vectors grow by this many elements instead of doubling: most of a large tree's memory is in half-full
+/// nodes.
 const STEP: usize = 4;
 
-/// Full lists get no spare capacity: nearly all changes of a full node split it or replace something in it.
+/// Copies a node's vector with room to grow. A full vector gets none: nearly every change to a full node splits it or
+/// replaces an element.
 pub(super) fn copy_with_spare<T: Clone>(list: &[T]) -> Vec<T> {
     let capacity = if list.len() == MOST { MOST } else { (list.len() / STEP + 1) * STEP };
     let mut copy = Vec::with_capacity(capacity);
@@ -20,7 +22,7 @@ pub(super) fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
     list.insert(at, item);
 }
 
-/// `Vec::extend` alone could double the capacity.
+/// Appends with an exact reservation, because `Vec::extend` alone could double the capacity.
 pub(super) fn append<T>(list: &mut Vec<T>, more: Vec<T>) {
     list.reserve_exact(more.len());
     list.extend(more);
@@ -42,7 +44,7 @@ pub(super) fn remove_range<T>(list: &mut Vec<T>, range: core::ops::Range<usize>)
 
 fn trim<T>(list: &mut Vec<T>) {
     if size_of::<T>() > 0 && list.capacity() > list.len() + 3 * STEP {
-        // mimalloc keeps the whole block of a list that shrinks by less than half.
+        // Copy into a new allocation: mimalloc keeps the whole block when it shrinks by less than half.
         let mut smaller = Vec::with_capacity((list.len() / STEP + 1) * STEP);
         smaller.append(list);
         *list = smaller;

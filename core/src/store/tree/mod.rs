@@ -1,11 +1,11 @@
-//! A persistent B+tree: cloning it is free, and a write copies only the nodes that a clone still holds.
+//! A persistent copy-on-write B+tree: cloning is O(1), and a write copies only the nodes that a clone still shares.
 //!
-//! A clone shares every node; the next write copies the nodes on its path and works in place until the next clone. So
-//! a batch of writes copies each node at most once, and a reader's clone never changes. Only leaves hold entries.
-//! Branches know how many entries each child has and how many of them count ([`Counted`]), so counting an interval
-//! and finding the n-th entry are walks down the tree.
+//! After a clone, the next write copies the nodes on its path, and later writes modify them in place. So a batch of
+//! writes copies each node at most once, and a reader's clone never changes. Only leaves hold entries. Branches store
+//! each child's number of entries and of [`Counted`] entries, so counting a range and finding the n-th entry take O(log
+//! n).
 //!
-//! A *cut* ([`Probe`]) is a position between entries; intervals are given by two cuts.
+//! A [`Probe`] identifies a position between entries; two probes define a range.
 use crate::meter;
 use alloc::{sync::Arc, vec::Vec};
 use core::{borrow::Borrow, fmt};
@@ -25,7 +25,7 @@ pub use iter::Iter;
 use node::{Measure, Node};
 pub use search::{Head, Key, Probe};
 
-/// Selects the entries that the `counted` half of the interface sees.
+/// Selects the entries, such as live keys, that the tree counts separately and that its `*_counted` methods see.
 pub trait Counted {
     fn counts(&self) -> bool {
         true
@@ -70,7 +70,7 @@ impl<K: Key, V> Tree<K, V> {
         self.measure.items == 0
     }
 
-    /// The number of entries that count.
+    /// The number of entries for which [`Counted::is_counted`] is true.
     pub fn counted(&self) -> usize {
         self.measure.counted
     }
@@ -91,13 +91,13 @@ impl<K: Key, V> Tree<K, V> {
         Iter::items(&self.root, ranks.start, ranks.end)
     }
 
-    /// The last entry before a cut.
+    /// The last entry before the position `upto`.
     pub fn floor(&self, upto: impl Probe<K>) -> Option<(&K, &V)> {
         meter::records(1);
         self.root.floor(&upto)
     }
 
-    /// Makes the searches for the first [`FETCHED_TOGETHER`] of these keys faster, if they follow soon.
+    /// Prefetches the search paths of the first [`PREFETCH_BATCH`] `keys` into the CPU cache.
     pub fn fetch_paths<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.root.fetch_paths(keys);
     }
@@ -119,13 +119,13 @@ impl<K: Key, V> Tree<K, V> {
 }
 
 impl<K: Key, V: Counted> Tree<K, V> {
-    /// The number of entries before a cut.
+    /// The number of entries that precede the probe's position.
     pub fn rank(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
         self.root.rank(&before).items
     }
 
-    /// The entry with `rank` entries before it.
+    /// The entry at zero-based position `rank` in key order.
     pub fn nth(&self, rank: usize) -> Option<(&K, &V)> {
         meter::records(1);
         (rank < self.len()).then(|| {
@@ -134,7 +134,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
         })
     }
 
-    /// The number of counted entries before a cut.
+    /// The number of [`Counted`] entries that precede the probe's position.
     pub fn rank_counted(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
         self.root.rank(&before).counted
@@ -144,7 +144,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
         Iter::items(&self.root, self.rank(before), self.rank(within))
     }
 
-    /// Like [`Tree::range`], for counted entries.
+    /// Like [`Tree::range`], but yields only entries for which [`Counted::is_counted`] is true.
     pub fn range_counted(&self, before: impl Probe<K>, within: impl Probe<K>) -> Iter<'_, K, V> {
         Iter::counted(&self.root, self.rank_counted(before), self.rank_counted(within))
     }
@@ -156,7 +156,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
 }
 
 impl<K: Key, V: Counted + Clone> Tree<K, V> {
-    /// Returns the value that was replaced.
+    /// Inserts an entry, and returns the key's previous value, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.insert_after(key, value, |_, _| ())
     }
@@ -178,17 +178,17 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
     where
         K: Borrow<Q>,
     {
-        // Looking first keeps a miss from copying nodes.
+        // Look the key up first, so that a miss copies no shared nodes.
         self.get(key)?;
         self.remove_floor(|k: &K| k.borrow() <= key)
     }
 
-    /// Removes the last entry before a cut.
+    /// Removes the last entry before the position `upto`.
     pub fn remove_floor(&mut self, upto: impl Probe<K>) -> Option<(K, V)> {
         self.remove_in_leaf(&upto, 1)
     }
 
-    /// Removes the last `count` entries before a cut, leaf by leaf.
+    /// Removes the last `count` entries before the position `upto`, leaf by leaf.
     pub fn remove_before(&mut self, upto: impl Probe<K>, count: usize) {
         let left = self.len().saturating_sub(count);
         while self.len() > left && self.remove_in_leaf(&upto, self.len() - left).is_some() {}
@@ -204,8 +204,8 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         Some((removed.key, removed.value))
     }
 
-    /// Visits the keys from this rank on, at most `most` and up to the end of their leaf, and returns their number.
-    /// `equal` may return a key that is equal and points to other memory, which replaces the visited one.
+    /// Visits up to `count_max` keys from `rank` on, stopping at the end of the leaf, and returns how many it visited.
+    /// `replacement` may return an equal key, backed by different memory, to store instead.
     pub fn replace_keys(
         &mut self,
         rank: usize,
@@ -219,7 +219,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         keys.clone().for_each(|(_, key)| key.fetch());
         let replacements: Vec<(usize, K)> =
             keys.filter_map(|(at, key)| Some((at, equal(key, &leaf.values[at])?))).collect();
-        // Looking first keeps a leaf without replacements from being copied.
+        // Avoid copying a shared leaf if nothing in it is replaced.
         if !replacements.is_empty() {
             Node::replace_keys(&mut self.root, rank, replacements);
         }

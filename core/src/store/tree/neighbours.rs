@@ -1,4 +1,4 @@
-//! The leaves of one branch, for iterators that visit them in a row.
+//! Finds and prefetches sibling leaves, for sequential iteration.
 use super::{
     Key,
     descent::KEYS_IN_LINE,
@@ -7,7 +7,8 @@ use super::{
 use core::hint::black_box;
 
 impl<K: Key, V> Node<K, V> {
-    /// The leaves behind the one with the entry of this rank, in the same branch. `size` counts the entries of a child.
+    /// The right siblings of the leaf that holds the entry at `rank`. `entry_count` selects which entries the rank
+    /// counts.
     pub fn leaves_behind(&self, mut rank: usize, size: fn(Measure) -> usize) -> &[Child<K, V>] {
         let (mut node, mut behind) = (self, &[][..]);
         while let Node::Branch(branch) = node {
@@ -22,8 +23,8 @@ impl<K: Key, V> Node<K, V> {
         behind
     }
 
-    /// Touches the leaves with the next `entries`. Each is elsewhere in memory, and the processor fetches several at once
-    /// if it is asked for them in a row.
+    /// Prefetches the leaves that hold the next `entries` entries. Leaves are scattered in memory, and back-to-back
+    /// loads let their cache misses overlap.
     pub fn fetch_leaves(
         leaves: &[Child<K, V>],
         entries: usize,
@@ -46,7 +47,7 @@ impl<K: Key, V> Node<K, V> {
         }
         for child in leaves {
             let Node::Leaf(leaf) = &*child.node else { continue };
-            // Old versions can fill most lines.
+            // Prefetch only cache lines with a key that the iterator yields: old versions can fill most of a leaf.
             let mut from = 0;
             while let Some(passed) = leaf.values.get(from..).and_then(first_seen) {
                 leaf.keys[from + passed].touch();

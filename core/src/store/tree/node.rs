@@ -1,8 +1,8 @@
 //! Leaves and branches: insertion, removal, splitting and merging.
 //!
-//! Invariants: every leaf is equally deep; a branch's `firsts[i]` equals the first key under `children[i + 1]`; every
-//! node but the root has at least `LEAST` entries or children, except along the right edge, where appending leaves
-//! full nodes behind instead of halves.
+//! Invariants: all leaves have the same depth; a branch's `separators[i]` equals the first key under `children[i + 1]`;
+//! every node but the root has at least `FANOUT_MIN` entries or children, except along the right edge, where a split
+//! keeps the left node full.
 use super::{
     Counted, Key, Probe,
     descent::Path,
@@ -12,13 +12,14 @@ use super::{
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::hint::black_box;
 
-/// The maximum of entries in a leaf and of children in a branch. Larger nodes make a shallower tree and costlier
-/// copies.
+/// The maximum number of entries in a leaf or children in a branch. Larger nodes make the tree shallower but cost more
+/// to copy.
 pub(super) const MOST: usize = 32;
-/// A node below this is merged with its neighbour, or takes entries from it.
+/// A node with fewer entries or children is merged with a sibling, or borrows from it.
 pub(super) const LEAST: usize = MOST / 4;
 
-/// The number of entries in a subtree, and of those that count. Differences wrap.
+/// The number of all entries and of [`Counted`] entries in a subtree. Arithmetic wraps, so it can also hold a negative
+/// delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Measure {
     pub items: usize,
@@ -48,9 +49,9 @@ pub(super) enum Node<K: Key, V> {
     Branch(Branch<K, V>),
 }
 
-/// Entries, ascending by key. Keys and values are separate because values are small.
+/// A leaf's entries, sorted by key. Keys and values are in separate vectors because values are small.
 pub(super) struct Leaf<K: Key, V> {
-    /// All keys share at least this many first bytes.
+    /// The length of a prefix that all keys in the leaf share.
     pub skip: usize,
     pub heads: Vec<K::Head>,
     pub keys: Vec<K>,
@@ -61,12 +62,12 @@ pub(super) struct Leaf<K: Key, V> {
 pub(super) type LeafPosition<'a, K, V> = (&'a Leaf<K, V>, usize);
 
 pub(super) struct Branch<K: Key, V> {
-    /// The first key of every child but the first. Copies of the branch share keys and heads, which change only when
-    /// nodes split or merge.
+    /// The first key of every child but the first. Copies of the branch share the separators and their abbreviations,
+    /// which change only when nodes split or merge.
     pub firsts: Arc<[K]>,
     pub skip: usize,
-    /// Without a weak count, a full list has the size of a leaf's and shares the allocator's pages with those. Among
-    /// short-lived records, each would keep a page in use.
+    /// `triomphe::Arc` has no weak count, so a full array is in the same allocator size class as a leaf's. In a size
+    /// class with short-lived records, each array would pin a page.
     pub heads: triomphe::Arc<[K::Head]>,
     pub children: Vec<Child<K, V>>,
 }
@@ -83,7 +84,7 @@ impl<K: Key, V> Clone for Child<K, V> {
 }
 
 impl<K: Key, V: Clone> Clone for Node<K, V> {
-    /// A copy is made to be changed, so its lists have spare capacity.
+    /// A node is only cloned to be modified, so the copy's vectors get spare capacity.
     fn clone(&self) -> Self {
         match self {
             Node::Leaf(leaf) => {
@@ -97,7 +98,7 @@ impl<K: Key, V: Clone> Clone for Node<K, V> {
             }
             Node::Branch(branch) => {
                 for child in &branch.children {
-                    // As in `Key::fetch`.
+                    // Prefetch the reference counts that cloning `children` increments.
                     black_box(Arc::strong_count(&child.node));
                 }
                 Node::Branch(Branch {
@@ -111,7 +112,7 @@ impl<K: Key, V: Clone> Clone for Node<K, V> {
     }
 }
 
-/// The new right neighbour of a node that was full.
+/// The new right sibling that results from splitting a full node.
 pub(super) struct Split<K: Key, V> {
     pub first: K,
     pub right: Child<K, V>,
@@ -119,7 +120,7 @@ pub(super) struct Split<K: Key, V> {
 
 pub(super) struct Inserted<K: Key, V> {
     pub replaced: Option<V>,
-    /// How the measure of the whole subtree has changed, its split-off part included.
+    /// The change in the subtree's entry counts, including any split-off sibling.
     pub change: Measure,
     pub split: Option<Split<K, V>>,
 }
@@ -127,7 +128,7 @@ pub(super) struct Inserted<K: Key, V> {
 pub(super) struct Removed<K, V> {
     pub key: K,
     pub value: V,
-    /// Of all removed entries; `key` and `value` are the first.
+    /// The counts of all removed entries. `key` and `value` belong to the first removed entry.
     pub measure: Measure,
     /// The new first key of the subtree, if the old one was removed and entries are left.
     first: Option<K>,
@@ -146,13 +147,13 @@ impl<K: Key, V> Leaf<K, V> {
         assert!(self.heads == search::heads_behind(&self.keys, self.skip));
     }
 
-    /// The number of entries before the cut.
+    /// The number of entries in this leaf that precede the probe's position.
     pub fn cut(&self, probe: &impl Probe<K>) -> usize {
-        // Most searches read the entry before the cut next.
+        // Read the common prefix from the entry just before the position, which most searches read next anyway.
         search::cut(&self.keys, &self.heads, self.skip, probe, |end| end.saturating_sub(1))
     }
 
-    /// Recomputes the heads after arbitrary changes of the keys.
+    /// Recomputes the common prefix and the abbreviated keys after arbitrary key changes.
     fn renew_heads(&mut self) {
         (self.skip, self.heads) = search::heads(&self.keys);
     }
@@ -163,7 +164,7 @@ impl<K: Key, V> Leaf<K, V> {
             (cut(&mut self.heads, at), cut(&mut self.keys, at), cut(&mut self.values, at));
         let mut right = Leaf { skip: self.skip, heads, keys, values };
         for part in [&mut *self, &mut right] {
-            // New heads would follow every key.
+            // Recompute the abbreviated keys only if necessary, because that dereferences every key.
             if !K::Head::are_distinct(&part.heads) {
                 part.renew_heads();
             }
@@ -171,10 +172,11 @@ impl<K: Key, V> Leaf<K, V> {
         right
     }
 
-    /// Updates the heads after one key was inserted.
+    /// Updates the abbreviated keys after a key was inserted at index `at`.
     fn add_head(&mut self, at: usize) {
         let key = &self.keys[at];
-        // Any other key shows whether the new one shares the common bytes. The one before was just read.
+        // Any other key can show whether the new key has the common prefix. Use its predecessor, which is still in
+        // cache.
         let other = if at == 0 { self.keys.last() } else { self.keys.get(at - 1) };
         if other.is_some_and(|other| search::share(key, other, self.skip)) {
             insert_at(&mut self.heads, at, K::Head::of(key.bytes(), self.skip));
@@ -184,7 +186,7 @@ impl<K: Key, V> Leaf<K, V> {
         }
     }
 
-    /// Adds an entry in its place. The leaf must have room.
+    /// Inserts an entry at index `at`. The leaf must not be full.
     fn add(&mut self, at: usize, key: K, value: V) {
         insert_at(&mut self.keys, at, key);
         insert_at(&mut self.values, at, value);
@@ -202,9 +204,9 @@ impl<K: Key, V> Branch<K, V> {
         Branch { firsts: firsts.into(), skip, heads: heads.into(), children }
     }
 
-    /// The child that the cut falls into.
+    /// The index of the child that contains the probe's position.
     pub fn child_at(&self, probe: &impl Probe<K>) -> usize {
-        // If all searches follow the same key, it stays in the processor's cache.
+        // Always read the common prefix from the first separator, so that it stays in the CPU cache.
         search::cut(&self.firsts, &self.heads, self.skip, probe, |_| 0)
     }
 
@@ -215,7 +217,8 @@ impl<K: Key, V> Branch<K, V> {
         self.set_firsts(firsts);
     }
 
-    /// Keeps the other heads if it can: making one follows its key.
+    /// Inserts a separator. Reuses the other abbreviated keys if possible, because recomputing them dereferences every
+    /// key.
     fn insert_first(&mut self, at: usize, first: K) {
         if self.firsts.len() < 2 || !search::share(&first, &self.firsts[0], self.skip) {
             return self.change_firsts(|firsts| firsts.insert(at, first));
@@ -240,7 +243,7 @@ impl<K: Key, V> Node<K, V> {
         Node::Leaf(Leaf::of(Vec::new(), Vec::new()))
     }
 
-    /// A new root over the old one and its new neighbour.
+    /// Creates a root above the old root and its split-off sibling.
     pub fn root_of(left: Arc<Node<K, V>>, split: Split<K, V>) -> Self
     where
         V: Counted,
@@ -295,7 +298,7 @@ impl<K: Key, V> Node<K, V> {
         }
     }
 
-    /// The leaf with the entry that has `rank` entries before it, and the position there.
+    /// Finds the entry at position `rank` in key order, and returns its leaf and its index there.
     pub fn select_item(&self, mut rank: usize) -> LeafPosition<'_, K, V> {
         let mut node = self;
         loop {
@@ -308,7 +311,7 @@ impl<K: Key, V> Node<K, V> {
         }
     }
 
-    /// Like [`Node::select_item`], among the entries that count.
+    /// Like [`Node::select_item`], but ranks only [`Counted`] entries.
     pub fn select_counted(&self, mut rank: usize) -> LeafPosition<'_, K, V>
     where
         V: Counted,
@@ -340,7 +343,7 @@ impl<K: Key, V> Node<K, V> {
     }
 }
 
-/// The child with the entry that has `rank` entries before it; `rank` becomes the entry's rank there.
+/// Returns the child that holds the entry at `rank`, and makes `rank` relative to that child.
 fn descend<'a, K: Key, V>(
     branch: &'a Branch<K, V>,
     rank: &mut usize,
@@ -357,8 +360,8 @@ fn descend<'a, K: Key, V>(
 }
 
 impl<K: Key, V: Counted + Clone> Node<K, V> {
-    /// `path`: the way from this node to the key's leaf, if it is known. `at_end`: this node is on the right edge of the
-    /// tree.
+    /// Inserts into this subtree. `path` leads from this node to the key's leaf, if known. `is_rightmost` is true on
+    /// the right edge of the tree.
     pub fn insert(
         this: &mut Arc<Self>,
         key: K,
@@ -407,8 +410,8 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         }
     }
 
-    /// Replaces keys by equal ones, at these positions of the leaf with the entry of this rank, and where branches
-    /// repeat them. Returns the first key of this subtree if it is among them.
+    /// Swaps in equal keys at the given indices of the leaf that holds `rank`, and updates the separators that
+    /// duplicate them. Returns the subtree's first key if it was replaced.
     pub fn replace_keys(this: &mut Arc<Self>, mut rank: usize, replacements: Vec<(usize, K)>) -> Option<K> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
@@ -432,7 +435,7 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         }
     }
 
-    /// Removes the last entries before the cut: at most `most`, and from one leaf.
+    /// Removes up to `count_max` entries just before the position `upto`, all from one leaf.
     pub fn remove(this: &mut Arc<Self>, upto: &impl Probe<K>, most: usize) -> Option<Removed<K, V>> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
@@ -476,13 +479,13 @@ impl<K: Key, V: Counted + Clone> Leaf<K, V> {
     fn insert(&mut self, key: K, value: V, at_end: bool, edit: impl FnOnce(&K, &mut V)) -> Inserted<K, V> {
         let mut change = Measure::of(&value);
         let at = self.cut(&Before(&key));
-        // Equal keys have equal heads, and reading a head costs less than following a key.
+        // Compare the abbreviated keys first, which is cheaper than dereferencing the key.
         if self.heads.get(at) == Some(&K::Head::of(key.bytes(), self.skip)) && self.keys[at] == key {
             let replaced = core::mem::replace(&mut self.values[at], value);
             change = change.minus(Measure::of(&replaced));
             return Inserted { replaced: Some(replaced), change, split: None };
         }
-        // The entry before a new key is in the same leaf, unless there is none.
+        // A new key's predecessor, if it has one, is always in the same leaf.
         if let Some(before) = at.checked_sub(1) {
             let neighbour = &mut self.values[before];
             let was = Measure::of(neighbour);
@@ -493,7 +496,7 @@ impl<K: Key, V: Counted + Clone> Leaf<K, V> {
             self.add(at, key, value);
             return Inserted { replaced: None, change, split: None };
         }
-        // Splitting comes first, so that no list grows beyond a full leaf: it would keep that memory.
+        // Split before inserting, so that no vector grows beyond a full leaf and keeps that capacity.
         let cut_at = if at_end && at == MOST { MOST } else { MOST / 2 };
         let mut right = self.split_off(cut_at);
         if at < cut_at {
@@ -513,7 +516,7 @@ impl<K: Key, V: Counted + Clone> Branch<K, V> {
         if self.children.len() <= MOST {
             return None;
         }
-        // On the right edge children are appended one by one: leave a full branch behind.
+        // The right edge grows by appends, so keep the left branch full instead of splitting it in half.
         let cut_at = if at_end { MOST } else { MOST / 2 };
         let right = Branch::of(self.firsts[cut_at..].to_vec(), cut(&mut self.children, cut_at));
         let first = self.firsts[cut_at - 1].clone();
@@ -522,7 +525,7 @@ impl<K: Key, V: Counted + Clone> Branch<K, V> {
         Some(Split { first, right: Child { measure: node.measure(), node: Arc::new(node) } })
     }
 
-    /// Merges two neighbours into one, or evens them out if one cannot hold both.
+    /// Merges children `left` and `left + 1`, or redistributes their contents evenly if one node cannot hold both.
     fn balance(&mut self, left: usize) {
         let right = Arc::unwrap_or_clone(self.children.remove(left + 1).node);
         let between = self.firsts[left].clone();

@@ -1,38 +1,40 @@
-//! Searching a node while following few of its keys.
+//! Searches within a node while dereferencing few keys.
 //!
-//! A key may be a pointer to its bytes, and following it costs more than comparing. So each node keeps a *head* per
-//! key: the few bytes after the prefix that all its keys share. Heads are stored side by side, and most searches
-//! follow only the key that they look for.
+//! A key may be a pointer to its bytes, and the dereference costs more than the comparison. So a node stores an
+//! *abbreviated key* for each key: the first few bytes after the node's common prefix. Abbreviated keys are contiguous
+//! in memory, and most searches dereference only the key that they look for.
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 
 pub trait Key: Ord + Clone {
-    /// `u64` for keys behind a pointer, `()` for keys that are cheap to compare.
+    /// The abbreviation that nodes store inline: `u64` for keys behind a pointer, `()` for keys that are cheap to
+    /// compare.
     type Head: Head;
 
-    /// The bytes that decide the order before anything else does; empty if the head is `()`.
+    /// The bytes by which keys are primarily ordered. Empty for keys that are not abbreviated.
     fn bytes(&self) -> &[u8] {
         &[]
     }
 
-    /// Reads the reference count that a clone changes, if there is one. The processor fetches many at once if they are
-    /// only read, and one after the other if each is changed.
+    /// Prefetches the reference count, if any, that a clone will increment. The CPU overlaps the cache misses of plain
+    /// loads, but not of atomic increments.
     fn fetch(&self) {}
 
-    /// Reads the beginning of the bytes, without waiting for it.
+    /// Prefetches the start of the key's bytes.
     fn fetch_bytes(&self) {}
 
-    /// Reads the key where the tree holds it, and follows no pointer.
+    /// Prefetches the key's slot in its node, without following any pointer.
     fn touch(&self) {}
 }
 
-/// Stands for a key among keys that share their first bytes.
+/// A fixed-size abbreviation of a key, for comparing keys that share a prefix.
 pub trait Head: Copy + Ord {
     const IS_USED: bool;
-    /// Built from the bytes after the first `skip`. Must never contradict their order.
+    /// Abbreviates the bytes after the first `prefix_len`. The result's order must never contradict the order of the
+    /// bytes.
     fn of(bytes: &[u8], skip: usize) -> Self;
-    /// Whether these ascending heads waste at most one byte on a prefix that they share.
+    /// Whether these sorted abbreviations waste at most one byte on a common prefix.
     fn are_distinct(heads: &[Self]) -> bool;
 }
 
@@ -74,12 +76,12 @@ impl Key for Bytes {
     }
 }
 
-/// A cut between the keys of a tree, after some prefix of them.
+/// A search position between two keys of a tree: it partitions the keys into a lower and an upper part.
 pub trait Probe<K> {
     fn is_behind(&self, key: &K) -> bool;
 
-    /// The position of the cut: keys with lesser bytes are before it, keys with greater ones after it. `None` makes
-    /// a search compare whole keys.
+    /// The key bytes at this position: keys with smaller bytes precede it, and keys with greater bytes follow it.
+    /// `None` makes a search compare full keys.
     fn bytes(&self) -> Option<&[u8]> {
         None
     }
@@ -113,10 +115,11 @@ impl<K: Key> Probe<K> for Behind<'_, K> {
     }
 }
 
-/// The number of these ascending keys before the cut. `heads` start after the `skip` bytes that all keys share.
+/// The number of sorted `keys` that precede the probe. `abbreviated_keys` start after the `prefix_len` bytes that all
+/// keys share.
 ///
-/// Any key shows the shared bytes. `sample` chooses one that costs little to follow: it gets the largest possible
-/// result and returns the position of a key.
+/// The common prefix can be read from any key. `pick_prefix_key` chooses a key that is cheap to dereference: it gets an
+/// upper bound of the result and returns the key's index.
 pub(super) fn cut<K: Key>(
     keys: &[K],
     heads: &[K::Head],
@@ -152,7 +155,7 @@ fn prefix<K>(keys: &[K], is_behind: impl Fn(&K) -> bool) -> usize {
     }
 }
 
-/// Whether the first `len` bytes are the same.
+/// Whether both keys start with the same `len` bytes.
 pub(super) fn share<K: Key>(a: &K, b: &K, len: usize) -> bool {
     len == 0 || a.bytes().get(..len).is_some_and(|start| b.bytes().starts_with(start))
 }
@@ -165,7 +168,7 @@ pub(super) fn shared<K: Key>(a: &K, b: &K) -> usize {
     a.bytes().iter().zip(b.bytes()).take_while(|(a, b)| a == b).count()
 }
 
-/// The length of the prefix common to these ascending keys, and their heads.
+/// Returns the common prefix length of the sorted `keys`, and their abbreviations.
 pub(super) fn heads<K: Key>(keys: &[K]) -> (usize, Vec<K::Head>) {
     let skip = match keys {
         [first, .., last] => shared(first, last),

@@ -14,12 +14,12 @@ impl Counted for Odd {
     }
 }
 
-/// A key without a head.
+/// Covers keys that are not abbreviated.
 impl Key for u32 {
     type Head = ();
 }
 
-/// A key with a head. Neighbours share a long prefix, some even all bytes.
+/// A test key that is abbreviated. Adjacent keys share a long prefix, and some have identical bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Text(Vec<u8>, u32);
 impl Key for Text {
@@ -29,7 +29,7 @@ impl Key for Text {
     }
 }
 
-/// Numbers as keys, in the same order.
+/// An order-preserving mapping between numbers and test keys.
 trait Numbered: Key + fmt::Debug {
     fn of(number: u32) -> Self;
     fn number(&self) -> u32;
@@ -116,7 +116,7 @@ fn same_interval<K: Numbered>(tree: &Tree<K, Odd>, model: &BTreeMap<u32, u32>, l
     assert_eq!(pairs(tree.range_counted(Before(first), |k: &K| k < end)), odd);
     assert_eq!(tree.count_range(|k: &K| k < first, Before(end)), odd.len());
     assert_eq!(tree.range_counted(Before(first), Before(end)).len(), odd.len());
-    // From both ends at once: two from the front, one from the back.
+    // Alternate between the ends: two entries from the front, then one from the back.
     let mut iter = tree.range_counted(Before(first), Before(end));
     let mut expected = odd.iter();
     for turn in 0..=odd.len() {
@@ -144,7 +144,7 @@ fn same_interval<K: Numbered>(tree: &Tree<K, Odd>, model: &BTreeMap<u32, u32>, l
 #[derive(Clone, Debug)]
 enum Op {
     Insert(u32, u32),
-    /// Inserts, and sets the value of the entry before.
+    /// Inserts an entry, and sets the value of its predecessor.
     InsertAfter(u32, u32, u32),
     Append(u32),
     Remove(u32),
@@ -270,7 +270,7 @@ fn most_guesses_are_right_and_the_others_are_noticed() {
     sound(&tree);
     let right = (0..20_000).filter(|n| tree.root.guess(&Behind(&key(*n))).is_some()).count();
     assert!(right > 17_000, "{right} of 20,000");
-    // Their heads are those of keys in the tree.
+    // These keys abbreviate like keys in the tree, but have a different prefix.
     let (before, behind) =
         (Text(b"/registry/poda/010000".into(), 0), Text(b"/registry/podz/010000".into(), 0));
     assert_eq!(tree.floor(Behind(&before)), None);
