@@ -1,5 +1,5 @@
-//! A first-come, first-served semaphore of bytes. Any amount is granted while the total is below the maximum, so a request
-//! that is larger than the maximum still passes.
+//! A FIFO semaphore that counts bytes. Any amount is granted while usage is below the maximum, so a request larger than
+//! the maximum is still admitted.
 use super::lock;
 use crate::sync::mailbox::Mailbox;
 use std::{
@@ -14,11 +14,11 @@ struct State {
     max: u64,
     used: u64,
     waiting: VecDeque<(u64, Weak<dyn Waiter>)>,
-    /// A call of `grant` is running. A waiter that drops its charge must not start another: that would recurse.
+    /// Whether `release_and_grant` is running. Prevents recursion when a waiter drops its charge in the callback.
     is_granting: bool,
 }
 
-/// A waiter that is dropped loses its place.
+/// A callback in the semaphore's queue. The queue holds it weakly, so a dropped waiter loses its place.
 pub trait Waiter: Send + Sync {
     fn granted(&self, charge: Charge);
 }
@@ -29,7 +29,8 @@ impl Waiter for Mailbox<Charge> {
     }
 }
 
-/// Bytes that are returned on drop. That calls waiters, so it must not happen under a lock that they take.
+/// A permit for a number of bytes, released on drop. The release calls waiters, so never drop a charge under a lock
+/// that a waiter takes.
 pub struct Charge {
     credit: Credit,
     bytes: u64,
@@ -56,7 +57,7 @@ impl Credit {
         lock(&self.0).used
     }
 
-    /// For memory that is taken already.
+    /// Charges `bytes` even beyond the maximum, to account for memory that is already allocated.
     pub fn force(&self, bytes: u64) -> Charge {
         lock(&self.0).used += bytes;
         Charge { credit: self.clone(), bytes }

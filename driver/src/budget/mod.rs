@@ -1,8 +1,8 @@
-//! The accounts of a member's memory and disk budgets (ADR 18).
+//! Accounting for a member's memory and disk budgets (ADR 18).
 //!
 //! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use the
-//! semaphore in `credit`. In `member`, `monitor` measures the process and the files, `governor` decides before each turn,
-//! and `intake` holds back inputs that would exceed a budget.
+//! semaphore in `credit`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
+//! budgets before each turn, and `member::intake` holds back inputs that would exceed a budget.
 pub mod credit;
 mod unread;
 
@@ -17,31 +17,33 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64},
 };
 
-/// The state that the member's tasks share. Sizes are in bytes.
+/// The budget accounting shared by a member's tasks. Sizes are in bytes.
 pub struct Budgets {
     pub unread: Arc<Unread>,
     pub writes: Credit,
-    /// Requests that are arriving or wait for a credit: the small requests, and the large.
+    /// Memory of the requests that are being received or wait for a semaphore: `[small requests, large requests]`.
     pub arriving: [AtomicU64; 2],
     /// The memory that large requests are about to use.
     pub reserved: AtomicU64,
-    /// The monitor's last measurements; the governor takes the sample.
+    /// The monitor's latest measurements. The governor consumes `disk_sample`.
     pub memory_used: AtomicU64,
     pub files_in_memory: AtomicU64,
     pub sample: Mutex<Option<Sample>>,
-    /// The governor's last decisions. `is_full`: the state does not fit.
+    /// Set by the governor while the replicated state exceeds the memory or disk budget.
     pub is_full: AtomicBool,
     pub is_checkpoint_urgent: AtomicBool,
-    /// While writes wait for disk space, the index of the newest checkpoint, else 0. Older files must be let go.
+    /// While writes wait for disk space, the index of the newest checkpoint; otherwise 0. Readers of older checkpoints
+    /// must close their files to free the space.
     pub releases_below: AtomicU64,
     pub is_disk_tight: AtomicBool,
 }
 
-/// A measurement of the snap and WAL directories.
+/// The disk usage of the snap and WAL directories at one time.
 pub struct Sample {
     pub snap: Usage,
     pub wal: Usage,
-    /// The bytes that were appended to the WAL since the start, at most those that the sample has seen.
+    /// Bytes appended to the WAL since startup. Read before the directories are measured, so the sample reflects at
+    /// least these writes.
     pub wal_written: u64,
 }
 

@@ -1,7 +1,7 @@
-//! One budget for all responses and watch events that clients have not read.
+//! The memory budget shared by all responses and watch events that clients have not read yet.
 //!
-//! While it is used up, large responses wait. A stream whose client reads gives its part back soon. Streams that make no
-//! progress for an election timeout are cancelled, the largest first.
+//! Large responses wait while the budget is exhausted. A stream whose client keeps reading soon releases its share.
+//! Streams that stall for an election timeout are cancelled, largest first.
 use super::{
     credit::{Charge, Credit},
     lock,
@@ -19,14 +19,15 @@ use std::{
 
 pub struct Unread {
     pub(crate) credit: Credit,
-    /// `None` without a memory limit: streams are then cancelled only for the files that they hold.
+    /// The size of the budget. `None` without a memory limit: streams are then cancelled only to release the files that
+    /// they pin.
     pub(crate) max: Option<u64>,
     grace: Span,
     accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
     next_id: AtomicU64,
 }
 
-/// One stream's part of the budget.
+/// One stream's share of the budget for unread responses.
 pub struct Account {
     unread: Arc<Unread>,
     id: u64,
@@ -35,13 +36,13 @@ pub struct Account {
 
 #[derive(Default)]
 struct State {
-    /// Bytes in the stream's outbox, whose charges other streams may share.
+    /// Bytes in the stream's outbox. Their charges may be shared with other streams.
     queued: u64,
-    /// For what the transport holds.
+    /// The charge for the bytes buffered in the transport.
     held: Option<Charge>,
-    /// Granted for the stream's next events.
+    /// A charge granted in advance for the stream's next events.
     ticket: Option<Charge>,
-    /// The first sweep since the last progress.
+    /// The time of the first sweep since the client last read from the stream.
     stalled_since: Option<Moment>,
     on_cancel: Vec<Box<dyn FnOnce() + Send>>,
 }
@@ -63,7 +64,7 @@ impl Unread {
         self.credit.used()
     }
 
-    /// A response of this size never waits: it takes about as much as its stream does.
+    /// Whether a response is small enough to skip the budget: it takes about as much memory as its stream does anyway.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
         self.max.is_none_or(|max| bytes <= max / 512)
     }
@@ -75,8 +76,8 @@ impl Unread {
         account
     }
 
-    /// Cancels stalled streams until half of the budget is free, and returns their number. `cancels_all`: the old states
-    /// and files that they hold are needed too.
+    /// Cancels stalled streams until half of the budget is free, and returns how many it cancelled. With `cancels_all`,
+    /// cancels every stalled stream, to release the old views and files that they pin.
     pub(crate) fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
         let max = self.max.unwrap_or(u64::MAX);
         if !cancels_all && self.bytes() < max {
@@ -89,7 +90,7 @@ impl Unread {
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         stalled.sort_by_key(|(bytes, _)| Reverse(*bytes));
-        // Waiters take what is freed, so the total does not show the progress.
+        // Count the freed bytes here: waiters acquire them immediately, so the semaphore's total may not drop.
         let (mut excess, mut cancelled) =
             (if cancels_all { u64::MAX } else { self.bytes().saturating_sub(max / 2) }, 0);
         for (bytes, account) in stalled {
@@ -106,17 +107,19 @@ impl Unread {
 }
 
 impl Account {
-    /// `cancel` frees what the stream holds, and ends it with [`ClientError::Unread`](detcd_core::ClientError::Unread).
+    /// Registers a callback that frees the stream's buffers and closes it with
+    /// [`ClientError::Unread`](detcd_core::ClientError::Unread).
     pub fn on_cancel(&self, cancel: impl FnOnce() + Send + 'static) {
         lock(&self.state).on_cancel.push(Box::new(cancel));
     }
 
-    /// The client has read something.
+    /// Resets the stall timer, because the client has read from the stream.
     pub fn note_progress(&self) {
         lock(&self.state).stalled_since = None;
     }
 
-    /// Sets the bytes that the transport holds. A huge response has reserved its memory, and must not make all others wait.
+    /// Charges the bytes buffered in the transport, up to a quarter of the budget: a huge response has reserved its
+    /// memory separately, and must not block all other responses.
     pub fn hold(&self, bytes: u64) {
         let bytes = bytes.min(self.unread.max.map_or(u64::MAX, |max| max / 4));
         let charge = (bytes > 0).then(|| self.unread.credit.force(bytes));
@@ -140,7 +143,7 @@ impl Account {
         if since.is_none_or(|since| now - since < self.unread.grace) {
             return 0;
         }
-        // The watcher that asked for it may be gone.
+        // Release the prepaid charge: the watcher that requested it may be gone.
         let unused = state.ticket.take();
         drop(state);
         drop(unused);

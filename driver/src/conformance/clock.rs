@@ -1,9 +1,9 @@
-//! The clocks.
+//! The contract of a runtime's clocks.
 //!
-//! - `now` never goes back, in any task.
-//! - `sleep_until` never wakes early, and wakes soon after its moment. It returns at once for a past moment, and never
-//!   for the end of time.
-//! - `wall_nanos` is the current date.
+//! - `now` is monotonic, also across tasks.
+//! - `sleep_until` never wakes early, and wakes soon after its deadline. It returns immediately for a past deadline,
+//!   and never for `Moment(u64::MAX)`.
+//! - `wall_nanos` is the current Unix time.
 //! - `entropy` returns a different number each time.
 use crate::Runtime;
 use detcd_core::{Moment, Span};
@@ -18,7 +18,7 @@ use std::{
     task::Poll,
 };
 
-/// The latest wake-up that a loaded machine may cause.
+/// How late a timer may fire on a loaded machine.
 const LATE_MAX: Span = Span::secs(5);
 
 pub async fn clock<R: Runtime>(rt: &R) {
@@ -39,7 +39,7 @@ async fn never_decreases<R: Runtime>(rt: &R) {
         let (clock, latest, ended) = (rt.clone(), latest.clone(), ended.clone());
         let task = async move {
             for _ in 0..200 {
-                // This moment was read before `now` is called below.
+                // Load `latest` first, so that its value predates the call of `now`.
                 let before = latest.load(Ordering::SeqCst);
                 let now = clock.now().0;
                 assert!(before <= now, "the clock went back from {before} to {now}");
@@ -79,7 +79,7 @@ async fn past_moments_return_at_once<R: Runtime>(rt: &R) {
             rt.sleep_until(at).await;
         }
     }
-    // The limit is below the sum of the shortest timers.
+    // If each of the 150 sleeps had armed even the shortest timer, they would exceed this limit.
     assert!(rt.now() < begun + Span::millis(150), "waited for what has passed");
 }
 

@@ -1,8 +1,8 @@
-//! The contract of [`FileSystem`]: the cases of POSIX on which start-up depends.
+//! The contract of [`FileSystem`]: the POSIX semantics that startup depends on.
 use crate::startup::{Access, FileSystem, FileType};
 use std::{io::ErrorKind, path::Path};
 
-/// `root` is an empty directory, and its path has no symbolic link.
+/// Checks `fs` in `root`, which must be an empty directory whose path has no symbolic link.
 pub fn file_system(fs: &dyn FileSystem, root: &Path) {
     let at = |name: &str| root.join(name);
     let refusal = |result: std::io::Result<()>| result.expect_err("this call must fail").kind();

@@ -1,19 +1,19 @@
-//! Files.
+//! The contract of a runtime's files.
 //!
-//! - `open` creates an empty file and its folders, or opens an existing file without changing it.
-//! - `append` writes at the end of the file, wherever that is now. Every handle can read the bytes at once.
-//!   Log segments are an exception: see [`Disk::open`](crate::Disk::open).
+//! - `open` creates an empty file and its parent directories, or opens an existing file without changing it.
+//! - `append` writes at the current end of the file. The bytes are immediately visible to every handle. WAL segments
+//!   are an exception: see [`Disk::open`](crate::Disk::open).
 //! - `read_at` returns up to `len` bytes: fewer only at the end, and none beyond it. A `len` far beyond the end costs
 //!   nothing.
 //! - `truncate` never makes a file longer.
 //! - `sync` works at any time.
-//! - A handle stays with its file when the name is changed or removed.
-//! - `map` returns the whole file, which outlives the handle and the name, or fails with `Unsupported`.
+//! - A handle stays valid when its file is renamed or unlinked.
+//! - `map` mmaps the whole file, or fails with `Unsupported`. The mapping survives closing and unlinking the file.
 use crate::{Disk as _, File, Runtime};
 use bytes::Bytes;
 use std::io::ErrorKind;
 
-/// Leaves files in the folder `conformance/files`.
+/// Checks the contract of files. Leaves test files in the directory `conformance/files`.
 pub async fn files<R: Runtime>(rt: &R) {
     opening_creates(rt).await;
     reading_ends_at_the_end(rt).await;
@@ -55,7 +55,7 @@ async fn opening_creates<R: Runtime>(rt: &R) {
 
 async fn reading_ends_at_the_end<R: Runtime>(rt: &R) {
     let mut file = open(rt, "read").await;
-    // Longer than a page, sector and buffer, and a multiple of none.
+    // The length exceeds the page, sector and buffer sizes, and is not a multiple of any of them.
     let pattern: Vec<u8> = (0..300_007_u32).map(|i| (i % 251) as u8).collect();
     for part in pattern.chunks(77_777) {
         file.append(Bytes::copy_from_slice(part)).await.expect("an append");
@@ -139,7 +139,7 @@ async fn mapped_files_outlive_handles<R: Runtime>(rt: &R) {
         Err(error) if error.kind() == ErrorKind::Unsupported => return,
         mapped => assert!(mapped.expect("an empty file can be mapped").is_empty()),
     }
-    // Longer than a page, and no multiple of one.
+    // The file spans several pages and ends in a partial page.
     let pattern: Vec<u8> = (0..100_007_u32).map(|i| (i % 251) as u8).collect();
     file.append(Bytes::copy_from_slice(&pattern)).await.expect("an append");
     file.sync().await.expect("a sync");

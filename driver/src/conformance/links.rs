@@ -1,11 +1,10 @@
-//! Links between members, and calls to a peer.
+//! The contract of peer links and peer RPCs.
 //!
-//! - `set_peers` opens a link to every new peer; `Linked` arrives when it is up. A peer that is no longer in the set
-//!   becomes `Lost` if it was linked. `Lost` may also arrive for other reasons, repeatedly, and late or never after
-//!   the death of a peer.
-//! - `send` reaches peers only: other messages, and those to the sender itself, are dropped silently.
-//! - `call` returns the peer's answer unchanged, errors included. It returns `Unreachable` within seconds for a member
-//!   that is no peer, for a peer that is down, and for a lost answer.
+//! - `set_peers` opens a link to every new peer; `Linked` arrives when it is up. A linked peer that leaves the set is
+//!   reported as `Lost`. `Lost` may also arrive for other reasons, repeatedly, and late or never after a peer crashes.
+//! - `send` reaches peers only: messages to other members, or to the sender itself, are dropped silently.
+//! - `call` returns the peer's response unchanged, errors included. It returns `Unreachable` within seconds if the
+//!   member is not a peer, the peer is down, or the response is lost.
 use super::{TIMEOUT, until};
 use crate::{Arrival, CallFailed, Net as _, PeerAnswer, PeerCall, Runtime, Versions};
 use detcd_core::{
@@ -15,13 +14,13 @@ use detcd_core::{
 use detcd_proto::{etcdserverpb as pb, leasepb, raftpb};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A member of the suite. The suite sets its peers. The runtime must answer calls of peers with [`answer`].
+/// A member under test. The suite sets its peers. Its runtime must serve peer RPCs with [`canned_response`].
 pub struct Participant<R> {
     pub member: Member,
     pub rt: R,
 }
 
-/// The answer of a member of the suite to a peer.
+/// The fixed response that a member under test gives to a peer RPC.
 pub fn answer(call: PeerCall) -> Result<PeerAnswer, CallFailed> {
     match call {
         PeerCall::Version => Ok(PeerAnswer::Version(versions())),
@@ -66,7 +65,7 @@ fn promoted() -> Member {
     }
 }
 
-/// Extreme numbers, and zeros, which encodings leave out.
+/// A HashKV response with extreme values, and with zeros, which encodings omit.
 fn hash_kv(revision: i64) -> pb::HashKvResponse {
     let header =
         pb::ResponseHeader { cluster_id: u64::MAX, member_id: 1 << 63, revision: i64::MAX, raft_term: 0 };
@@ -96,7 +95,7 @@ fn time_to_live(asked: &pb::LeaseTimeToLiveRequest) -> leasepb::LeaseInternalRes
     }
 }
 
-/// The arrivals of one member.
+/// Collects the messages and link events that one member receives.
 #[derive(Clone, Default)]
 pub(super) struct Arrivals(Arc<Mutex<Vec<Arrival>>>);
 
@@ -125,7 +124,7 @@ impl Arrivals {
         self.lock().iter().filter_map(message).collect()
     }
 
-    /// Whether the last news of this peer was `Linked`.
+    /// Whether the last link event for `peer` was `Linked`.
     pub(super) fn is_linked(&self, peer: MemberId) -> bool {
         let news = |arrival: &Arrival| match arrival {
             Arrival::Linked(id) if *id == peer => Some(true),
@@ -154,7 +153,7 @@ fn others<R>(group: &[Participant<R>], me: MemberId) -> Vec<Member> {
     group.iter().map(|participant| participant.member.clone()).filter(|member| member.id != me).collect()
 }
 
-/// Needs at least two members without peers.
+/// Checks the contract of peer links. Needs at least two members whose peers are not set yet.
 pub async fn links<R: Runtime>(group: &[Participant<R>]) {
     let heard = link_all(group).await;
     let [one, two, ..] = group else { panic!("links need two members") };
@@ -171,10 +170,10 @@ pub async fn links<R: Runtime>(group: &[Participant<R>]) {
     };
     let has = |heard: &Arrivals, mark: u64| heard.messages().iter().any(|message| message.commit == mark);
 
-    // To members that are no peers, and to the sender itself.
+    // Messages to non-peers and to the sender itself are dropped.
     let strangers = [MemberId(0), MemberId(u64::MAX), MemberId(0xdead), me];
     strangers.into_iter().for_each(|stranger| net.send(marked(stranger, 1)));
-    // A removed peer.
+    // A removed peer gets neither messages nor RPCs.
     let rest: Vec<Member> = others(group, me).into_iter().filter(|member| member.id != peer).collect();
     net.set_peers(&rest, &[]);
     until(&one.rt, "a peer that is named no more is lost", || !ours.is_linked(peer)).await;
@@ -186,7 +185,7 @@ pub async fn links<R: Runtime>(group: &[Participant<R>]) {
     for heard in &heard {
         assert!(!has(heard, 1) && !has(heard, 2), "a message to a member that is no peer has arrived");
     }
-    // The same peer, added again.
+    // A peer that is added back is linked again.
     net.set_peers(&others(group, me), &[]);
     until(&one.rt, "a peer that is named again is linked again", || ours.is_linked(peer)).await;
     until(&one.rt, "a peer that is named again is sent to", || {
@@ -199,7 +198,7 @@ pub async fn links<R: Runtime>(group: &[Participant<R>]) {
     assert!(ours.is_linked(peer), "peers that stay peers stay linked");
 }
 
-/// Needs two linked members, as `links` leaves them.
+/// Checks the contract of peer RPCs. Needs two members that `links` has connected.
 pub async fn calls<R: Runtime>(group: &[Participant<R>]) {
     let [one, two, ..] = group else { panic!("calls need two members") };
     let ask = |call| retry(&one.rt, two.member.id, call);
@@ -243,7 +242,7 @@ pub async fn calls<R: Runtime>(group: &[Participant<R>]) {
     }
 }
 
-/// Repeats a call until it is answered: any call may be lost.
+/// Retries a call until it gets a response, because any call may be lost.
 async fn retry<R: Runtime>(rt: &R, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
     let deadline = rt.now() + TIMEOUT;
     loop {
@@ -254,7 +253,8 @@ async fn retry<R: Runtime>(rt: &R, to: MemberId, call: PeerCall) -> Result<PeerA
     }
 }
 
-/// The second member is down: calls to it fail within seconds, and messages to it are lost silently.
+/// Checks that calls to the second member, which must be down, fail within seconds, and that messages to it are dropped
+/// silently.
 pub async fn unreachable<R: Runtime>(group: &[Participant<R>]) {
     let [one, two, ..] = group else { panic!("calls need two members") };
     let begun = one.rt.now();

@@ -1,14 +1,14 @@
-//! Messages between members.
+//! The contract of Raft message delivery.
 //!
-//! Messages may be lost, repeated or reordered, but never altered, however small or large they are. A message that is
-//! sent often enough arrives. A forwarded proposal (`MsgProp`) is never repeated: it would be proposed twice.
+//! Messages may be lost, duplicated or reordered, but never altered, whatever their size. A message that is sent often
+//! enough arrives. A forwarded proposal (`MsgProp`) is never duplicated: it would be proposed twice.
 use super::links::{Arrivals, Participant, link_all};
 use crate::{Net as _, Runtime};
 use bytes::Bytes;
 use detcd_core::Span;
 use detcd_proto::raftpb::{self, Entry, Message, MessageType};
 
-/// Bytes of the largest value: above the default request limit of 1.5 MiB and above any batch.
+/// Size of the largest test payload. Exceeds the default request limit of 1.5 MiB and every batch limit.
 const LARGE: usize = 6 * 1024 * 1024;
 /// Number of entries in the longest message.
 const MANY: u64 = 5_000;
@@ -18,7 +18,7 @@ const PROPOSALS: u64 = 40;
 const AGAIN: Span = Span::millis(500);
 const ROUNDS: usize = 60;
 
-/// Needs at least two members without peers.
+/// Checks the contract of message delivery. Needs at least two members whose peers are not set yet.
 pub async fn messages<R: Runtime>(group: &[Participant<R>]) {
     let heard = link_all(group).await;
     for (from, to) in [(0, 1), (1, 0), (group.len() - 1, 0)] {
@@ -50,7 +50,7 @@ async fn arrive_unchanged<R: Runtime>(sender: &Participant<R>, receiver: &Partic
     panic!("never arrived: {}", missing.join("; "));
 }
 
-/// A message without its payload.
+/// Formats a message without its payload.
 fn brief(message: &Message) -> String {
     let bytes: usize = message.entries.iter().filter_map(|entry| Some(entry.data.as_ref()?.len())).sum();
     let entries = message.entries.len();
@@ -58,7 +58,7 @@ fn brief(message: &Message) -> String {
     format!("{entries} entries of {bytes} bytes in {head:?}")
 }
 
-/// All shapes of messages that members send, and more.
+/// Test messages of every shape that members send, plus edge cases.
 fn samples(from: u64, to: u64) -> Vec<Message> {
     let make = |kind: MessageType, rest: Message| Message { r#type: kind.into(), from, to, ..rest };
     let entry = |term, index, data: Option<Bytes>| Entry { r#type: 0, term, index, data };
@@ -73,7 +73,7 @@ fn samples(from: u64, to: u64) -> Vec<Message> {
             samples.push(make(kind, Message { commit: 77, ..Message::default() }));
         }
     }
-    // Absent, empty and extreme fields differ.
+    // The transport must distinguish absent from empty fields, and preserve extreme values.
     for context in [None, Some(Bytes::new()), Some(Bytes::from_static(&[0, 255, 10]))] {
         samples.push(make(MessageType::MsgVote, Message { term: 1, context, ..Message::default() }));
     }
@@ -96,7 +96,7 @@ fn samples(from: u64, to: u64) -> Vec<Message> {
         let data = [None, Some(Bytes::new()), Some(pattern(100))];
         let entries = data.into_iter().zip(index + 1..).map(|(data, index)| entry(5, index, data)).collect();
         let append = Message { term: 5, log_term: 5, index, commit: index, entries, ..Message::default() };
-        // Fields that the receiver cannot derive.
+        // Some appends also set fields that the receiver cannot derive from the previous append.
         let append = match index % 5 {
             0 => Message { context: Some(Bytes::from_static(b"with a context")), ..append },
             1 => Message { vote: 3, ..append },
@@ -105,7 +105,7 @@ fn samples(from: u64, to: u64) -> Vec<Message> {
         };
         samples.push(make(MessageType::MsgApp, append));
     }
-    // One large entry, and many small ones.
+    // Messages with one large entry, and a message with many small entries.
     let large = |kind| {
         let entries = vec![entry(6, 101, Some(pattern(LARGE)))];
         make(kind, Message { term: 6, log_term: 5, index: 100, entries, ..Message::default() })

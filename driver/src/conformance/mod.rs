@@ -1,9 +1,9 @@
-//! A test suite for runtimes. Every runtime runs it, so that simulated runs say something about production.
+//! The conformance suite for runtimes. Every runtime runs it, so that simulation results carry over to production.
 //!
-//! Each file states the contract of some ports and panics with the broken rule. The suite waits by the clock of the
-//! runtime, so it takes real time on a real machine and simulated time in a simulated one.
+//! Each file states the contract of a part of the runtime, and panics with the rule that was violated. The suite waits
+//! on the runtime's clock, so it takes real time in production and simulated time in the simulator.
 //!
-//! Not covered: power loss, which only a simulated machine can produce, and `halt`, which ends the process.
+//! Not covered: power loss, which only the simulator can produce, and `halt`, which exits the process.
 mod clock;
 mod file_system;
 mod files;
@@ -34,7 +34,7 @@ use detcd_core::Span;
 const TIMEOUT: Span = Span::secs(30);
 const POLL_INTERVAL: Span = Span::millis(5);
 
-/// Panics with `what` if the condition does not become true in time.
+/// Polls `condition` until it holds. Panics with `description` on timeout.
 async fn until<R: Runtime>(rt: &R, what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = rt.now() + TIMEOUT;
     while !holds() {

@@ -1,17 +1,16 @@
-//! File names.
+//! The contract of a runtime's directory operations.
 //!
-//! - `list` returns the files directly in a folder, ascending by bytes and without the folder. It returns no folders.
-//!   A missing folder is empty.
-//! - `rename` replaces its target and needs the target's folder.
+//! - `list` returns the base names of the files directly in a directory, in byte order. It omits subdirectories. A
+//!   missing directory is empty.
+//! - `rename` replaces its target, whose directory must exist.
 //! - `rename` and `remove` of a missing file fail with `NotFound` and change nothing.
-//! - `sync_dir` works for every folder in which a file was ever opened, for the folders above and for the data
-//!   directory (`""`). It fails with `NotFound` for any other, because a sync of nothing must not look like
-//!   durability.
+//! - `sync_dir` works for every directory in which a file was ever opened, for its ancestors, and for the data
+//!   directory (`""`). It fails with `NotFound` otherwise, because an fsync of nothing must not pass for durability.
 use crate::{Disk, File as _, Runtime};
 use bytes::Bytes;
 use std::io::{self, ErrorKind};
 
-/// Leaves files in the folder `conformance/names` and one beside it.
+/// Checks the contract of directory operations. Leaves test files in `conformance/names`, and one in `conformance`.
 pub async fn names<R: Runtime>(rt: &R) {
     let disk = rt.disk();
     missing_folders(disk).await;

@@ -1,8 +1,8 @@
-//! Secrets and passwords.
+//! The contract of a runtime's secrets and password hashing.
 //!
 //! - `secret` never returns the same bytes twice.
-//! - `check_password` accepts only the password of the hash, and nothing for bytes that are no hash. Other tasks run
-//!   meanwhile.
+//! - `check_password` accepts only the password that was hashed, and rejects every password if the hash is malformed.
+//!   It does not block other tasks.
 use crate::Runtime;
 use bytes::Bytes;
 use std::sync::{
@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// The cheapest cost.
+/// The lowest cost that bcrypt allows.
 const COST: u32 = 4;
 
 pub async fn secrets<R: Runtime>(rt: &R) {

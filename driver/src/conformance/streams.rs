@@ -1,11 +1,11 @@
-//! Long streams to a peer.
+//! The contract of snapshot streams to a peer.
 //!
-//! - The message arrives first, then the bytes in order, in pieces of any size. Both sides can tell the end of a
-//!   stream from a break.
-//! - The skipped part is reported with the message.
-//! - The acknowledgement of the peer arrives unchanged. A peer that drops the stream has not accepted it.
-//! - A stream to a member that is no peer, or to the sender itself, breaks.
-//! - Any stream may break. Messages are delivered meanwhile.
+//! - The Raft message arrives first, then the body in order, in chunks of any size. Both sides can tell a complete
+//!   stream from a broken one.
+//! - The prefix that a resumed stream skips is reported with the message.
+//! - The peer's ack arrives unchanged. A peer that drops the stream has not accepted it.
+//! - A stream to a non-peer, or to the sender itself, breaks.
+//! - Any stream may break. Streams do not block other Raft messages.
 use super::{POLL_INTERVAL, Participant, TIMEOUT, links::link_all};
 use crate::{
     Inbound, Net as _, Runtime, StreamFailed,
@@ -16,7 +16,7 @@ use detcd_core::{MemberId, checkpoint::Beginning};
 use detcd_proto::raftpb::{self, MessageType, Snapshot, SnapshotMetadata};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The reader's reaction, which the sender chooses by the term.
+/// The test scenarios. The sender puts one into the message's term, to tell the receiver how to react.
 const ACCEPT: u64 = 1;
 const REJECT: u64 = 2;
 const DROP: u64 = 3;
@@ -28,7 +28,7 @@ fn skip(mark: u64) -> Beginning {
 
 const PIECES: usize = 40;
 
-/// A stream as its reader saw it.
+/// The contents and outcome of a stream, as its receiver saw them.
 #[derive(Debug)]
 struct Read {
     message: raftpb::Message,
@@ -37,7 +37,7 @@ struct Read {
     end: Result<(), Broken>,
 }
 
-/// Needs at least two members without peers.
+/// Checks the contract of snapshot streams. Needs at least two members whose peers are not set yet.
 pub async fn streams<R: Runtime>(group: &[Participant<R>]) {
     link_all(group).await;
     let [one, two, ..] = group else { panic!("streams need two members") };
@@ -46,7 +46,7 @@ pub async fn streams<R: Runtime>(group: &[Participant<R>]) {
     two.rt.spawn("conformance", async move {
         loop {
             let inbound = ear.net().next_stream().await;
-            // A broken stream may never report its end, so the next one is read meanwhile.
+            // Read each stream in a separate task: a broken stream may never report its end.
             let reading = reading.clone();
             ear.spawn("conformance", async move {
                 if let Some(read) = take(inbound).await {
@@ -138,7 +138,7 @@ async fn send<R: Runtime>(
     from.rt.net().stream_to(head(from.member.id, to, mark), skip(mark), body).await
 }
 
-/// Repeats a stream until the peer answers: any stream may break.
+/// Resends a stream until the peer responds, because any stream may break.
 async fn retry<R: Runtime>(
     from: &Participant<R>,
     to: MemberId,

@@ -1,7 +1,7 @@
-//! Tasks.
+//! The contract of a runtime's tasks.
 //!
-//! - `spawn` and `spawn_pinned` run any number of tasks to their end. Tasks can spawn others, and both kinds can use
-//!   every port.
+//! - `spawn` and `spawn_pinned` run any number of tasks to completion. Both kinds of task can spawn tasks and use every
+//!   part of the runtime.
 //! - Any task can wake any other.
 use crate::{
     Runtime,
@@ -47,7 +47,8 @@ async fn many_tasks_end<R: Runtime>(rt: &R) {
     .await;
 }
 
-/// Two tasks of each kind exchange a number through mailboxes with one place.
+/// Two tasks pass a counter back and forth through mailboxes of capacity 1, in every combination of pinned and
+/// unpinned.
 async fn tasks_wake_each_other<R: Runtime>(rt: &R) {
     for pinned in [[false, false], [false, true], [true, false], [true, true]] {
         let boxes = [Mailbox::<u64>::bounded(1), Mailbox::<u64>::bounded(1)];

@@ -19,10 +19,10 @@ use detcd_proto::etcdserverpb::{
     InternalAuthenticateRequest, InternalRaftRequest,
 };
 
-/// bcrypt ignores further bytes.
+/// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The part of a password that bcrypt looks at, up to the end of a letter.
+/// The prefix of a password that bcrypt hashes, extended to a UTF-8 character boundary.
 fn hashed_part(password: &str) -> String {
     let end = (PASSWORD_BYTES_MAX..password.len()).find(|end| password.is_char_boundary(*end));
     end.and_then(|end| password.get(..end)).unwrap_or(password).to_string()
@@ -60,7 +60,7 @@ impl<R: Runtime> Node<R> {
             -> RoleRevokePermission(AuthRoleRevokePermissionResponse);
     }
 
-    /// The log contains only the hash of the password.
+    /// Adds a user. The password is hashed first, so that the log never contains it in plaintext.
     pub async fn user_add(
         &self,
         mut request: AuthUserAddRequest,
@@ -74,7 +74,8 @@ impl<R: Runtime> Node<R> {
         answer!(self.propose(InternalRaftRequest { auth_user_add, ..Default::default() }).await, UserAdd)
     }
 
-    /// Like [`Node::user_add`]. Without a password, the caller's hash is used.
+    /// Changes a user's password, hashing it as [`Node::user_add`] does. If the password is empty, the request's
+    /// `hashed_password` is used.
     pub async fn user_change_password(
         &self,
         mut request: AuthUserChangePasswordRequest,
@@ -99,7 +100,7 @@ impl<R: Runtime> Node<R> {
         Ok(base64::encode(hash.as_bytes()))
     }
 
-    /// Returns a token for a user with this password.
+    /// Checks a user's password and returns a token.
     pub async fn authenticate(
         &self,
         request: AuthenticateRequest,
@@ -107,7 +108,7 @@ impl<R: Runtime> Node<R> {
         self.require_reader()?;
         self.read_point().await?;
         let AuthenticateRequest { name, password } = request;
-        // The rest of a long password would only take memory while the request waits for its hash.
+        // Truncate a long password, so that the ignored bytes take no memory while the request waits for bcrypt.
         let password = hashed_part(&password);
         loop {
             let revision = self.check_password(&name, &password).await?;
@@ -128,7 +129,7 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// The auth revision at which the password was valid.
+    /// Verifies a password, and returns the auth revision at which it was valid.
     async fn check_password(&self, name: &str, password: &str) -> Result<u64, ClientError> {
         let update = self.latest();
         let auth = &update.view.auth;

@@ -28,7 +28,8 @@ impl<R: Runtime> Node<R> {
             return Err(ClientError::MemberBadURLs);
         }
         if self.inner.archiver.as_ref().is_some_and(|archiver| archiver.archiving.settings.stays_alone) {
-            // The archive may lack the addition when this member restores itself, and the new member would live on.
+            // A self-restore could use an archive that lacks this membership change, while the new member keeps
+            // running.
             return Err(ClientError::NotBuilt(
                 "a second member with --archive-restore; restart without that flag",
             ));
@@ -51,7 +52,7 @@ impl<R: Runtime> Node<R> {
         Ok(MemberRemoveResponse { header: self.member_header(&self.latest()), members: all(&members) })
     }
 
-    /// etcd does not validate these URLs.
+    /// Replaces a member's peer URLs. As in etcd, they are not validated.
     pub async fn member_update(
         &self,
         request: MemberUpdateRequest,
@@ -76,14 +77,14 @@ impl<R: Runtime> Node<R> {
         Ok(MemberPromoteResponse { header: self.member_header(&self.latest()), members: all(&members) })
     }
 
-    /// Fails if this member does not lead.
+    /// Promotes a learner without forwarding. Fails if this member is not the leader.
     pub(super) async fn promote_here(&self, id: MemberId) -> Result<Arc<Vec<Peer>>, ClientError> {
         let outcome = self.change_members(MemberChange::Promote(id)).await;
         self.meters().promoted(outcome.as_ref().map(|_| ()));
         outcome
     }
 
-    /// Asks the leader, and repeats that until the request times out.
+    /// Forwards a promotion to the leader, and retries until the request times out.
     async fn promote_there(&self, id: MemberId) -> Result<Vec<Peer>, ClientError> {
         let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
@@ -92,7 +93,7 @@ impl<R: Runtime> Node<R> {
             members.iter().any(|member| member.id == id && !member.is_learner).then(|| members.to_vec())
         };
         let was_voter = if_voter().is_some();
-        // A request whose answer was lost may have promoted it, or may still do so.
+        // An attempt whose response was lost may have promoted the learner, or may still do so.
         let mut may_be_done = false;
         while rt.now() < deadline {
             let leadership = self.inner.latest_state.leadership();
@@ -118,15 +119,15 @@ impl<R: Runtime> Node<R> {
                 None => Err(ClientError::NotLeader),
             };
             match outcome {
-                // That member does not lead, or did not answer. Try again.
+                // The presumed leader is not the leader, or did not respond. Retry.
                 Err(ClientError::NotLeader) => {}
-                // This member sees the promotion once it has applied it.
+                // An earlier attempt may have succeeded. Retry until this member has applied the promotion.
                 Err(ClientError::MemberNotLearner) if may_be_done => {
                     if let Some(members) = if_voter() {
                         return Ok(members);
                     }
                 }
-                // A refusal would promise that the earlier request has no effect either.
+                // A refusal promises that the request had no effect, but an earlier attempt may have succeeded.
                 Err(error) if may_be_done && error.is_refusal() => {
                     return Err(ClientError::TimeoutDueToLeaderFail);
                 }
@@ -139,14 +140,14 @@ impl<R: Runtime> Node<R> {
         Err(ClientError::Timeout)
     }
 
-    /// The members after the change.
+    /// Proposes a membership change, and returns the resulting members.
     async fn change_members(&self, change: MemberChange) -> Result<Arc<Vec<Peer>>, ClientError> {
         self.require_admin().await?;
         let order = Order::ChangeMembers(change);
         answer!(self.inner.pending.ask(|ticket| Input::Admin { ticket, order }).await, Members)
     }
 
-    /// The Cluster service reports no revision.
+    /// The response header of the Cluster service, which reports no revision.
     fn member_header(&self, update: &StateUpdate) -> Option<ResponseHeader> {
         Some(self.config().header(0, update.raft_status.term))
     }

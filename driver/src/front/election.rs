@@ -22,7 +22,7 @@ use detcd_proto::{
 use std::collections::VecDeque;
 
 impl<R: Runtime> Node<R> {
-    /// Waits until the caller is elected. The returned key proves it for as long as the key exists. Dropping the
+    /// Waits until the caller is elected. The returned key proves leadership for as long as it exists. Dropping the
     /// future withdraws the candidate.
     pub async fn campaign(&self, request: CampaignRequest) -> Result<CampaignResponse, ClientError> {
         self.require_non_learner()?;
@@ -47,7 +47,7 @@ impl<R: Runtime> Node<R> {
         Ok(LeaderResponse { header: found.header, kv: Some(kv) })
     }
 
-    /// Ends the caller's leadership. Succeeds if it had ended before.
+    /// Gives up the caller's leadership. Succeeds even if the leadership was already lost.
     pub async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, ClientError> {
         self.require_non_learner()?;
         let leader = request.leader.ok_or(ClientError::MissingLeaderKey)?;
@@ -91,7 +91,7 @@ async fn campaign<R: Runtime>(
             Err(error) => return (Err(error), None),
         }
     }
-    // A candidate that existed before this call does not withdraw with it.
+    // If the caller cancels, withdraw the candidate only if this call created it.
     let response = CampaignResponse { header: queued.header, leader: Some(leader) };
     (Ok(response), queued.found.is_none().then_some(entry))
 }
@@ -112,7 +112,7 @@ async fn proclaim<R: Runtime>(
     if response.succeeded { Ok(response.header) } else { Err(ClientError::ElectionNotLeader) }
 }
 
-/// A stream of an election's leaders. Dropping it ends its watch.
+/// A stream of an election's leaders. Dropping it cancels its watch.
 pub struct Observation<R: Runtime> {
     client: LocalClient<R>,
     prefix: Bytes,
@@ -128,8 +128,8 @@ enum Watch {
 }
 
 impl<R: Runtime> Observation<R> {
-    /// The leader's key and value, then each change of them, then the next leader's. The header has the revision of
-    /// the change.
+    /// The next update: the leader's key and value, then each change to the value, then the next leader. The header has
+    /// the revision of the change.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
             if let Some(response) = self.found.pop_front() {
@@ -153,14 +153,14 @@ impl<R: Runtime> Observation<R> {
             key: self.prefix.clone(),
             range_end: prefix_end(&self.prefix),
             start_revision: header.revision + 1,
-            // Deletes elect no leader, and one revision can have any number of them.
+            // Filter out deletes: they elect no leader, and one revision can contain any number of them.
             filters: vec![FilterType::Nodelete.into()],
             ..Default::default()
         };
         Ok(Watch::Election(self.client.watch([watched]).await?))
     }
 
-    /// A leader as of this header's revision.
+    /// Queues a response for the leader `kv` at the header's revision, and watches its key from there.
     async fn found(&mut self, header: ResponseHeader, kv: KeyValue) -> Result<Watch, ClientError> {
         let watched = WatchCreateRequest {
             key: kv.key.clone(),

@@ -3,7 +3,7 @@ use crate::{Node, Runtime};
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::AlarmType;
 
-/// The single checks behind `/livez` and `/readyz`.
+/// The individual checks of `/livez` and `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     DataCorruption,
@@ -13,7 +13,7 @@ pub enum Probe {
 }
 
 impl<R: Runtime> Node<R> {
-    /// `/health`: an error is the reason in etcd's words. `exclude`: names of alarms to ignore.
+    /// Serves `/health`. The error is etcd's reason string. `exclude` names the alarms to ignore.
     pub async fn health(&self, exclude: &[String], serializable: bool) -> Result<(), String> {
         let healthy = self.examine(exclude, serializable).await;
         let meters = self.meters();
@@ -46,7 +46,7 @@ impl<R: Runtime> Node<R> {
         Ok(())
     }
 
-    /// One check; an error is the text that the HTTP endpoint shows.
+    /// Runs one check of `/livez` or `/readyz`. The error is the message that the endpoint shows.
     pub async fn probe(&self, probe: Probe) -> Result<(), String> {
         match probe {
             Probe::DataCorruption => {

@@ -1,4 +1,4 @@
-//! Keep-alive streams. The renewals of a stream are in flight together, and are answered in request order, as in etcd.
+//! LeaseKeepAlive streams. A stream's renewals are pipelined. Responses are sent in request order, as in etcd.
 use crate::{
     CallFailed, Node, Runtime,
     node::renewals::{Response, WaitsFor, poll_slot},
@@ -21,8 +21,8 @@ pub struct KeepAliveRequests<R: Runtime> {
 pub struct KeepAliveReplies<R: Runtime> {
     node: Node<R>,
     stream: u64,
-    /// When the renewal that is answered next times out. The timeout starts when the previous response is taken, as in
-    /// etcd, which reads a request only then.
+    /// The deadline of the oldest outstanding renewal. Its timeout starts when the previous response is consumed,
+    /// because etcd reads the next request only then.
     deadline: Option<Moment>,
 }
 
@@ -43,8 +43,9 @@ impl<R: Runtime> Node<R> {
 
     /// Renews leases for a follower, which has checked the permissions, and returns their TTLs.
     ///
-    /// The renewal of an expired lease waits for the revocation. The other renewals belong to other clients and must
-    /// not wait with it: a heartbeat interval or two after the first result, the missing results are returned as `None`.
+    /// The renewal of an expired lease waits for the revocation, and must not delay other clients' renewals in the
+    /// batch. So results that are still missing one or two heartbeat intervals after the first result are returned as
+    /// `None`.
     pub(super) async fn renew_for_peer(&self, leases: &[i64]) -> Result<Vec<Option<i64>>, CallFailed> {
         let (rt, renewals, leadership) =
             (&self.inner.rt, &self.inner.renewals, self.inner.latest_state.leadership());
@@ -91,8 +92,8 @@ impl<R: Runtime> Node<R> {
 }
 
 impl<R: Runtime> KeepAliveRequests<R> {
-    /// Starts a renewal. Waits while `Limits::lease_renewals_in_flight` responses are outstanding, so the replies must
-    /// be read concurrently. False if the stream takes no more requests; the replies tell why.
+    /// Starts a renewal. Waits while `Limits::lease_renewals_in_flight` responses are outstanding, so the responses
+    /// must be read concurrently. Returns false if the stream is closed; the receiving half then yields the reason.
     pub async fn send(&mut self, request: LeaseKeepAliveRequest) -> bool {
         let (config, renewals) = (self.node.config(), &self.node.inner.renewals);
         let is_serial = config.bugs.has(SeededBug::RenewalsOneByOne);

@@ -1,7 +1,7 @@
 //! The KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact.
 //!
-//! Write path: these methods check the shape of a request and the quota, then propose it. Serializable reads use the
-//! latest state of this member; linearizable ones wait for a read index first, except on the only voter.
+//! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
+//! Linearizable reads first wait for a ReadIndex round, unless this member is the only voter.
 use super::{answer, reads::Start};
 use crate::{Node, Runtime, Step};
 use detcd_core::{
@@ -19,18 +19,18 @@ use detcd_proto::etcdserverpb::{
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-/// The rest of a streamed range.
+/// The remaining responses of a RangeStream call.
 pub struct RangePieces<R: Runtime> {
     node: Node<R>,
     header: Option<ResponseHeader>,
-    /// The first piece, which the call has read.
+    /// The first response, which `range_stream` reads before it returns.
     first: Option<RangeResponse>,
-    /// `None` while a piece is read, and for good if that was cancelled.
+    /// The cursor over the range. `None` during a read, and permanently if that read was cancelled.
     pieces: Option<Pieces>,
 }
 
 impl<R: Runtime> RangePieces<R> {
-    /// The next piece. Only the last one has a header, the count and `more`.
+    /// The next response of the stream. Only the last response has a header, `count` and `more`.
     pub async fn next_piece(&mut self) -> Result<Option<RangeStreamResponse>, ClientError> {
         let piece = match self.first.take() {
             Some(first) => Some(first),
@@ -58,7 +58,8 @@ impl<R: Runtime> Node<R> {
         self.answer_range(request, Node::read_whole)
     }
 
-    /// Like [`Node::range`], with the response in its encoding. [`Node::read_chunks`] reads what it leaves unread.
+    /// Like [`Node::range`], but returns the response protobuf-encoded. The tail of a large response is read later with
+    /// [`Node::read_chunks`].
     pub fn range_encoded(
         &self,
         request: RangeRequest,
@@ -87,7 +88,7 @@ impl<R: Runtime> Node<R> {
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<A, ClientError> {
-        // Before the state is chosen: a waiting read must not hold an old one.
+        // Wait for admission before taking a view, so that a queued read does not pin an old view.
         let _admitted = self.admit_response(|| self.first_slice_bytes(request)).await?;
         let (who, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&who, request)?;
@@ -97,9 +98,9 @@ impl<R: Runtime> Node<R> {
         let answer = match keyspace.readable(request.revision) {
             Ok(()) if is_get => Ok(query::get(keyspace, request)),
             Ok(()) => {
-                // The box keeps the future of a get small.
+                // Boxed to keep the future of a single-key get small.
                 let read = Box::pin(read_sliced(self, keyspace.clone(), request.clone()));
-                // If a long read is the last to hold this state, a worker frees it.
+                // Drop this reference, so that a worker frees the state if a long read is its last owner.
                 drop(update);
                 read.await
             }
@@ -117,7 +118,8 @@ impl<R: Runtime> Node<R> {
         Ok(answer)
     }
 
-    /// An estimate of what a range holds until its client reads. A get is looked up only while the budget is in use.
+    /// Estimates the bytes that a range buffers until its client reads. For a single-key get, skips the lookup while no
+    /// responses are unread.
     fn first_slice_bytes(&self, request: &RangeRequest) -> u64 {
         if request.range_end.is_empty() && self.unread().bytes() == 0 {
             return 0;
@@ -126,7 +128,7 @@ impl<R: Runtime> Node<R> {
             .min(self.config().limits.range_slice_bytes as u64)
     }
 
-    /// A range in pieces of about the maximum request size, all from the same revision.
+    /// Streams a range from one revision, in responses of about the maximum request size.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangePieces<R>, ClientError> {
         self.require_reader()?;
         check::range(&request)?;
@@ -156,7 +158,7 @@ impl<R: Runtime> Node<R> {
         self.check_quota(cost).await?;
         check::put(&request)?;
         let _admitted = self.admit_write(&request, cost).await?;
-        // A separate statement, or the future would keep room for the unused default fields.
+        // Build the request in a separate statement, or the future would reserve space for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
         answer!(self.propose(request).await, Put)
     }
@@ -187,7 +189,7 @@ impl<R: Runtime> Node<R> {
                         .min(self.config().limits.range_slice_bytes as u64)
                 })
                 .await?;
-            // The box keeps the future of a write small.
+            // Boxed to keep the future of a write txn small.
             return Box::pin(self.read_txn(request)).await;
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
@@ -225,8 +227,8 @@ impl<R: Runtime> Node<R> {
         answer!(self.propose(request).await, Compaction)
     }
 
-    /// The user behind the caller, and the state to read: the latest one here, after a read index if the read is
-    /// linearizable and there are other voters.
+    /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
+    /// round, unless this member is the only voter.
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let is_current =
             || !self.inner.stopping.is_open() && self.latest().is_linearizable_alone(self.config().me.id);
@@ -244,7 +246,8 @@ impl<R: Runtime> Node<R> {
         let view = &update.view;
         let (member_id, alarm) = (self.config().me.id.0, AlarmType::Nospace.into());
         if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
-            // The governor raises the alarm for memory and disk. The entry would be rejected, and take both until then.
+            // The governor raises NOSPACE for the memory and disk budgets. Fail early then: the entry would use memory
+            // and disk only to be rejected on apply.
             let is_full = cost > 0
                 && self.inner.budgets.is_full.load(Relaxed)
                 && view.alarms.contains(&AlarmMember { member_id, alarm });
@@ -257,7 +260,7 @@ impl<R: Runtime> Node<R> {
         let alarm = AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm };
         // The caller gets NOSPACE even if the alarm could not be raised.
         let request = InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-        // The box keeps the futures of writes small.
+        // Boxed to keep the futures of writes small.
         Box::pin(self.propose_internal(request)).await.ok();
         Err(ClientError::NoSpace)
     }

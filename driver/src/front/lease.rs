@@ -1,5 +1,5 @@
-//! The Lease service. Grants and revocations go through the log. Only the leader counts the remaining time, so
-//! renewals and TimeToLive are forwarded to it.
+//! The Lease service. Grants and revocations go through the log. Only the leader tracks the remaining TTLs, so renewals
+//! and TimeToLive are forwarded to it.
 use super::answer;
 use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, sync::leadership::Leadership};
 use bytes::Bytes;
@@ -37,8 +37,8 @@ impl<R: Runtime> Node<R> {
         answer!(self.propose(request).await, LeaseRevoke)
     }
 
-    /// Checks a renewal, and returns its response without the TTL. The header is older than the renewal, so that no
-    /// client sees a successful renewal at a revision after the revocation.
+    /// Authorizes a renewal, and returns its response with the TTL unset. The header is taken before the renewal, so
+    /// that no client sees a successful renewal at a revision after the revocation.
     pub(super) async fn admit_renewal(&self, id: i64) -> Result<LeaseKeepAliveResponse, ClientError> {
         self.require_non_learner()?;
         let (who, update) = self.principal().await?;
@@ -47,7 +47,7 @@ impl<R: Runtime> Node<R> {
         Ok(LeaseKeepAliveResponse { header: self.header(&update), id, ttl: 0 })
     }
 
-    /// The answer for an unknown lease has a TTL of −1.
+    /// Returns a lease's remaining TTL, or a TTL of −1 for an unknown lease.
     pub async fn lease_time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
@@ -55,7 +55,7 @@ impl<R: Runtime> Node<R> {
         self.require_reader()?;
         self.require_known().await?;
         if request.keys {
-            // Check permissions before the leader answers, so that an error does not reveal whether the lease exists.
+            // Check permissions before calling the leader, so that an error does not reveal whether the lease exists.
             let (who, update) = self.principal().await?;
             if let Some(lease) = update.view.leases.get(request.id) {
                 update.view.auth.permit_lease_read(&who, lease)?;
@@ -68,7 +68,7 @@ impl<R: Runtime> Node<R> {
         };
         let unknown = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
         let response = response.unwrap_or(unknown);
-        // The leader may have attached keys that this member does not know yet.
+        // Check permissions again: the leader may return keys that this member has not seen attached yet.
         let (who, update) = self.principal().await?;
         let response = LeaseTimeToLiveResponse { header: self.header(&update), ..response };
         if update.view.auth.permit_admin(&who).is_ok() {
@@ -115,7 +115,8 @@ impl<R: Runtime> Node<R> {
         self.run_sized(records, list).await
     }
 
-    /// Runs a job that visits this many records: on the worker pool if they are too many for a serving thread.
+    /// Runs a job that visits `records` records: inline if they are within `read_inline_records`, otherwise on the
+    /// worker pool.
     async fn run_sized<T: Send + 'static>(
         &self,
         records: usize,
@@ -128,7 +129,7 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// Visits items until the first error, and yields between slices.
+    /// Calls the closure for each item until the first error. Yields after every `read_inline_records` items.
     async fn visit<T, E>(
         &self,
         items: impl Iterator<Item = T>,
@@ -144,7 +145,7 @@ impl<R: Runtime> Node<R> {
         Ok(())
     }
 
-    /// Converts items, and yields between slices.
+    /// Maps the items into a vector. Yields after every `read_inline_records` items.
     async fn collect<T, U>(&self, items: impl Iterator<Item = T>, convert: impl Fn(T) -> U) -> Vec<U> {
         let mut all = Vec::with_capacity(items.size_hint().0);
         let push = |item| {
@@ -155,13 +156,13 @@ impl<R: Runtime> Node<R> {
         all
     }
 
-    /// The leader's part of TimeToLive. `None` for an unknown lease.
+    /// Serves TimeToLive on the leader. Returns `None` for an unknown lease.
     pub(super) async fn remaining(
         &self,
         lease: i64,
         with_keys: bool,
     ) -> Result<Option<LeaseTimeToLiveResponse>, ClientError> {
-        // The core would copy the keys on the consensus thread.
+        // Request only the TTL: the core would copy the keys on the consensus thread.
         let asked = self.inner.pending.ask(|ticket| Input::TimeToLive { ticket, lease, keys: false });
         let mut response: LeaseTimeToLiveResponse = answer!(asked.await, TimeToLive)?;
         if response.ttl == -1 && response.granted_ttl == 0 {
@@ -181,14 +182,15 @@ impl<R: Runtime> Node<R> {
         self.require_leader().err().unwrap_or(ClientError::Timeout)
     }
 
-    /// Pauses before the next attempt to reach the leader, until `leadership` changes at most. False if the member stops.
+    /// Backs off before the next attempt to reach the leader. A leader change cuts the wait short. Returns false if the
+    /// member is stopping.
     pub(super) async fn pause_before_retry(&self, leadership: &Leadership) -> bool {
         let pause = self.inner.rt.sleep_until(self.inner.rt.now() + RETRY_PAUSE);
         self.inner.stopping.or_open(leadership.changed.or_open(pause)).await.is_some()
     }
 
-    /// Asks the leader, which may be this member, and repeats that until the request times out. None if the leader
-    /// does not know the lease.
+    /// Calls the leader, which may be this member, and retries until the request times out. Returns `None` if the
+    /// leader does not know the lease.
     async fn ask_leader(&self, call: PeerCall) -> Result<Option<PeerAnswer>, ClientError> {
         let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
@@ -202,7 +204,7 @@ impl<R: Runtime> Node<R> {
             match answer {
                 Some(Ok(answer)) => return Ok(Some(answer)),
                 Some(Err(CallFailed::NotFound)) => return Ok(None),
-                // That member does not lead, or did not answer. Try again.
+                // The presumed leader is not the leader, or did not respond. Retry.
                 Some(Err(_)) | None => {}
             }
             if rt.now() >= deadline {

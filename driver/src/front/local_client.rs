@@ -1,8 +1,8 @@
-//! A client inside the member, for the Lock and Election services: as in etcd, both are recipes of ordinary client
+//! An in-process client for the Lock and Election services. As in etcd, both are recipes built from ordinary client
 //! calls.
 //!
-//! A caller that leaves a queue must not block the others, so a recipe runs on its own task, which outlives the call
-//! and cleans up.
+//! The key of a cancelled caller must not block later waiters, so a recipe runs in a separate task, which outlives the
+//! call and deletes the key.
 use super::watch::WatchReplies;
 use crate::{
     Node, Runtime,
@@ -20,14 +20,14 @@ use detcd_proto::{
 };
 use std::future::Future;
 
-/// The lifetime, in seconds, of a lease for a caller without one.
+/// The TTL of the lease that is granted when the caller supplies none.
 const LEASE_TTL: i64 = 60;
 
 pub struct LocalClient<R: Runtime> {
     node: Node<R>,
 }
 
-/// A key in the queue under a prefix.
+/// A waiter's key in the queue of a lock or an election.
 #[derive(Clone)]
 pub struct QueueEntry {
     pub prefix: Bytes,
@@ -46,7 +46,7 @@ pub struct Queued {
     pub found: Option<Bytes>,
 }
 
-/// The result of a recipe, and the key to delete if the caller has gone meanwhile.
+/// The result of a lock or campaign, and the key to delete if the caller cancels before receiving it.
 pub type RecipeResult<T> = (Result<T, ClientError>, Option<QueueEntry>);
 
 /// Opens the latch when the caller drops its future.
@@ -76,7 +76,7 @@ impl<R: Runtime> LocalClient<R> {
         self.node.delete_range(request).await.map_err(resent)
     }
 
-    /// The caller's lease, or a new one, which is never renewed.
+    /// Returns `lease`, or grants a new lease if it is 0. The new lease is never renewed.
     pub async fn lease(&self, lease: i64) -> Result<i64, ClientError> {
         if lease != 0 {
             return Ok(lease);
@@ -98,7 +98,7 @@ impl<R: Runtime> LocalClient<R> {
         Ok(replies)
     }
 
-    /// Enters the queue of `name`, unless the lease is already in it.
+    /// Adds a key to the queue of the lock or election `name`, unless the lease already has a key there.
     pub async fn queue(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Queued, ClientError> {
         let lease = self.lease(lease).await?;
         let prefix = prefix(name);
@@ -174,7 +174,7 @@ impl<R: Runtime> LocalClient<R> {
         .await
     }
 
-    /// Like [`LocalClient::wait`]; leaves the queue if the caller goes away or an error occurs.
+    /// Like [`LocalClient::wait_until_first`], but leaves the queue on cancellation or error.
     pub async fn wait_attended(
         &self,
         entry: &QueueEntry,
@@ -195,13 +195,14 @@ impl<R: Runtime> LocalClient<R> {
         self.leave(&entry.key, entry.created).await.is_ok()
     }
 
-    /// Leaves the queue after an error. While the key stays, the caller may still get its turn, so the error for the
-    /// caller must not promise that nothing was written.
+    /// Leaves the queue after an error, and returns the error to report. If the key may remain, the caller can still
+    /// reach the front of the queue, so the error must not promise that nothing was written.
     pub async fn abandon_after(&self, entry: &QueueEntry, error: ClientError) -> ClientError {
         if !self.abandon(entry).await && error.is_refusal() { ClientError::Timeout } else { error }
     }
 
-    /// Runs a recipe on its own task. The latch opens if the caller goes away before the answer.
+    /// Runs a lock or campaign in a separate task. The latch passed to `recipe` opens if the caller cancels before the
+    /// response.
     pub async fn run_recipe<T, F>(
         self,
         name: &'static str,
@@ -234,7 +235,7 @@ impl<R: Runtime> LocalClient<R> {
     }
 }
 
-/// The next events of a watch stream; None if they were compacted and the recipe must start again.
+/// The next events of a watch stream. `None` if they were compacted, in which case the caller must read the keys again.
 pub async fn events(replies: &mut WatchReplies) -> Result<Option<(ResponseHeader, Vec<Event>)>, ClientError> {
     let reply = replies.next().await.map_err(resent)?;
     match reply.canceled {
@@ -253,7 +254,7 @@ pub fn prefix(name: &[u8]) -> Bytes {
     Bytes::from([name, b"/"].concat())
 }
 
-/// The first key of a queue.
+/// A range request for the key with the lowest create revision under `prefix`: the front of the queue.
 pub fn first_created(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
@@ -289,7 +290,7 @@ fn range_op(request: RangeRequest) -> RequestOp {
     op(request_op::Request::RequestRange(request))
 }
 
-/// The first pair in the result of the range at this position of a transaction.
+/// The first key-value pair of the range response at index `at` of a transaction's responses.
 fn ranged(responses: &[ResponseOp], at: usize) -> Option<KeyValue> {
     match responses.get(at)?.response.as_ref()? {
         response_op::Response::ResponseRange(range) => range.kvs.first().cloned(),
@@ -302,7 +303,7 @@ fn hex(lease: i64) -> String {
     format!("{sign}{:x}", lease.unsigned_abs())
 }
 
-/// An error of an inner call, as etcd returns it to the client: wrapped, unless the member is stopping.
+/// Wraps the error of an inner call, as etcd does. `Stopped` and `TimeoutWaitAppliedIndex` pass through unchanged.
 fn resent(error: ClientError) -> ClientError {
     match error {
         ClientError::Stopped | ClientError::TimeoutWaitAppliedIndex => error,

@@ -5,8 +5,8 @@ use detcd_core::ClientError;
 use detcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 impl<R: Runtime> Node<R> {
-    /// Waits until the caller has the lock. The returned key is unique to the caller; a transaction that compares the
-    /// key's create revision is safe from a lock that was lost unnoticed. Dropping the future leaves the queue.
+    /// Waits until the caller holds the lock. The returned key is unique to the caller: a transaction can compare its
+    /// create revision as a fencing check against a lost lock. Dropping the future leaves the queue.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, ClientError> {
         self.require_non_learner()?;
         LocalClient::new(self).run_recipe("lock", |client, gone| lock(client, request, gone)).await
@@ -38,7 +38,7 @@ async fn lock<R: Runtime>(
             Err(error) => return (Err(error), None),
         },
     };
-    // A lock that the lease already had is kept if the caller goes away.
+    // If the caller cancels, keep a lock that its lease held before this call.
     let key = entry.key.clone();
     (Ok(LockResponse { header, key }), queued.found.is_none().then_some(entry))
 }

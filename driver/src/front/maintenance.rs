@@ -45,8 +45,8 @@ impl<R: Runtime> Node<R> {
         })
     }
 
-    /// All actions need a quorum, because they go through the log. A member whose disk is full answers from what it knows, with
-    /// an alarm of its own: one that went through the log would stop the writes of the whole cluster.
+    /// Gets, raises or clears alarms through the log, which needs a quorum. A member with a full disk serves `Get` from
+    /// its local state and adds a local NOSPACE alarm: a replicated alarm would stop writes on the whole cluster.
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, ClientError> {
         self.require_non_learner()?;
         match AlarmAction::try_from(request.action) {
@@ -81,7 +81,7 @@ impl<R: Runtime> Node<R> {
         Ok(DefragmentResponse { header: None })
     }
 
-    /// Fails if this member does not lead. Returns when the target leads.
+    /// Transfers leadership, and returns when the target is the leader. Fails if this member is not the leader.
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, ClientError> {
         self.require_non_learner()?;
         self.require_admin().await?;
@@ -105,11 +105,11 @@ impl<R: Runtime> Node<R> {
         self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
         let confirmed = self.read_point().await;
         let update = self.latest();
-        // The cluster version never disappears.
+        // This cannot fail after the check above: the cluster version is never unset.
         let current = self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
         let runs = update.view.downgrade.is_some();
         let outcome = match target {
-            // etcd answers without an error if there is nothing to cancel.
+            // As in etcd, cancelling succeeds even if no downgrade is in progress.
             None if confirmed.is_err() || !runs => Ok(()),
             None => self.set_downgrade(DowngradeInfoSetRequest::default()).await.or(Ok(())),
             Some(target) => {
@@ -160,7 +160,7 @@ impl<R: Runtime> Node<R> {
     ) -> Result<HashKvResponse, ClientError> {
         let begun = self.inner.rt.now();
         let view = update.view.clone();
-        // For a past revision, the start counts its keys.
+        // Offload the constructor too: for a past revision, it counts the keys.
         let mut hashing = self.offload(async move { query::Hashing::new(&view, revision) }).await??;
         let changes = self.config().limits.hash_step;
         let mut response = in_slices(self, move || hashing.step(changes)).await?;
@@ -183,8 +183,8 @@ impl<R: Runtime> Node<R> {
         Ok(HashResponse { header, hash })
     }
 
-    /// The minimum server version for the stored data. It follows the cluster version; after a downgrade, only once a
-    /// checkpoint of the lower version counts.
+    /// The minimum server version that can read the stored data. It follows the cluster version, but after a downgrade
+    /// only once a checkpoint of the lower version is durable.
     pub(super) fn storage_version(&self) -> Option<String> {
         let update = self.latest();
         if let Some(version) = update.raft_status.storage_above_cluster {

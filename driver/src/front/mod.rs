@@ -20,7 +20,7 @@ pub mod watch_parts;
 use crate::{Node, Runtime};
 use detcd_core::{ClientError, Span};
 
-/// Unwraps the only reply that the core gives to a request.
+/// Unwraps the `Reply` variant that the request must produce. Panics on any other variant.
 macro_rules! answer {
     ($outcome:expr, $variant:ident) => {
         match $outcome? {
@@ -31,11 +31,11 @@ macro_rules! answer {
 }
 pub(crate) use answer;
 
-/// Long work lets other tasks run after this time.
+/// How long a job may run before it yields to other tasks.
 const SLICE_TIME: Span = Span(500_000);
 
-/// Repeats a short step on the worker pool until it returns a result, and yields in between. Also counts steps: one can
-/// take longer than expected, and the clock of a simulation may stand still.
+/// Repeats a short step on the worker pool until it returns a result. Yields after a time slice, because steps can be
+/// slower than expected, or after `Limits::steps` steps, because a simulated clock may stand still.
 async fn in_slices<R: Runtime, T: Send + 'static>(
     node: &Node<R>,
     mut step: impl FnMut() -> Option<T> + Send + 'static,
@@ -59,17 +59,17 @@ async fn in_slices<R: Runtime, T: Send + 'static>(
 }
 
 impl<R: Runtime> Node<R> {
-    /// A learner serves only serializable reads and a few calls about itself.
+    /// Fails on a learner, which serves only serializable reads and a few calls about its own state.
     pub(crate) fn require_non_learner(&self) -> Result<(), ClientError> {
         if self.latest().raft_status.is_learner { Err(ClientError::NotSupportedForLearner) } else { Ok(()) }
     }
 
-    /// Like [`Node::require_non_learner`], for the calls that a learner serves with the gate `LearnerReads`.
+    /// Fails on a learner, unless the feature gate `LearnerReads` is enabled.
     pub(crate) fn require_reader(&self) -> Result<(), ClientError> {
         if self.config().learner_reads { Ok(()) } else { self.require_non_learner() }
     }
 
-    /// Fails if this member knows no leader. Calls with the metadata `hasleader` ask for that.
+    /// Fails if this member knows no leader. Clients request this check with the gRPC metadata `hasleader`.
     pub fn require_leader(&self) -> Result<(), ClientError> {
         match self.latest().raft_status.leader {
             Some(_) => Ok(()),

@@ -1,4 +1,4 @@
-//! Requests of peers outside Raft.
+//! Serves the peer RPCs that are not Raft messages.
 use crate::{CallFailed, Caller, Node, PeerAnswer, PeerCall, Runtime, Versions};
 use detcd_core::{ClientError, version};
 use detcd_proto::{
@@ -54,8 +54,8 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// A lagging member catches up before it reports that a revision is missing. If the revision is still missing, the
-    /// two members differ.
+    /// Serves a peer's HashKV. A lagging member catches up before it reports a missing revision. If the revision is
+    /// still missing then, the two members have diverged.
     async fn hash_for_peer(&self, revision: i64) -> Result<HashKvResponse, CallFailed> {
         let answer = self.hash_of(&self.latest(), revision).await;
         // Without a leader, the commit index is unknown.
@@ -71,7 +71,7 @@ impl<R: Runtime> Node<R> {
         })
     }
 
-    /// The answer to `GET /version`.
+    /// The response to `GET /version`.
     pub fn versions(&self) -> Versions {
         let cluster = self.latest().view.cluster_version.clone();
         Versions {

@@ -1,7 +1,8 @@
-//! Where a read runs.
+//! Decides whether a read runs inline or on the worker pool.
 //!
-//! The trees predict its cost. A read that fits the inline budget begins on the serving thread, and moves to the worker
-//! pool if it runs out of bytes or meets a value that may need the disk. Any other read runs on the pool from its start.
+//! The cost of a read is estimated from the keyspace's trees. A read within the inline budget starts on the serving
+//! thread, and moves to the pool if it exceeds the byte budget or reaches a value that may need disk I/O. Any other
+//! read starts on the pool.
 use crate::{Node, Runtime, node::pool::Job};
 use detcd_core::{
     ClientError, Outcome, SeededBug, Span,
@@ -12,26 +13,27 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::RangeRequest;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-/// Without a memory limit, a response of this many slices is not worth a second walk to learn its length.
+/// Without a memory limit, a response of up to this many times `range_slice_bytes` is buffered whole, which saves a
+/// second pass to compute its length.
 const HELD_SLICES: usize = 8;
-/// Data of up to one part in this many of the memory limit is expected to stay in the page cache.
+/// A keyspace no larger than the memory limit divided by this is assumed to stay in the page cache.
 const CACHED_ONE_IN: u64 = 4;
-/// A read on a serving thread that takes longer may have waited for the disk.
+/// An inline read slower than this may have hit a major page fault.
 const SLOW: Span = Span(100_000);
 
-/// How a read begins.
+/// Where a read starts executing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Inline,
-    /// On the pool, as a brief job.
+    /// On the worker pool, in the queue for brief jobs.
     Brief,
-    /// On the pool, as a long job.
+    /// On the worker pool, in the queue for long jobs.
     Long,
-    /// For a seeded bug: in one piece on the serving thread.
+    /// Seeded bug only: on the serving thread, without yielding.
     Unsliced,
 }
 
-/// Reports the records that a read has visited, also if its caller leaves.
+/// Reports the number of records that a read visited on drop, so that cancelled reads count too.
 struct Report<'a, R: Runtime>(&'a R, Arc<Progress>);
 
 impl<R: Runtime> Drop for Report<'_, R> {
@@ -41,7 +43,7 @@ impl<R: Runtime> Drop for Report<'_, R> {
 }
 
 impl<R: Runtime> Node<R> {
-    /// Whether cold values are presumed to be in the page cache. Checking each would cost a system call.
+    /// Whether mmapped values are assumed to be in the page cache. Checking each value would cost a system call.
     pub fn trusts_page_cache(&self, keyspace: &Keyspace) -> bool {
         self.inner.pool.wary_reads.load(Relaxed) == 0
             && self
@@ -50,7 +52,8 @@ impl<R: Runtime> Node<R> {
                 .is_none_or(|budget| keyspace.bytes_total() <= budget.limit / CACHED_ONE_IN)
     }
 
-    /// Learns from the duration of a read on a serving thread. Asking the kernel tells a page fault from a preemption.
+    /// Stops trusting the page cache if a slow inline read had a page fault. The kernel is queried because preemption
+    /// also makes a read slow.
     pub(super) fn note_inline_read(&self, took: Span) {
         if took > SLOW && self.inner.rt.had_page_fault() {
             self.distrust_page_cache();
@@ -61,7 +64,7 @@ impl<R: Runtime> Node<R> {
         self.inner.pool.wary_reads.store(self.config().limits.reads_after_cache_miss, Relaxed);
     }
 
-    /// `is_light`: the trees predict no more than `read_inline_records` visits.
+    /// Chooses where a read starts. `is_light`: it is estimated to visit at most `read_inline_records` records.
     pub(super) fn start_of(&self, is_light: bool, is_plain_range: bool) -> Start {
         if !is_plain_range && self.config().bugs.has(SeededBug::HeavyReadOnServingThread) {
             Start::Unsliced
@@ -74,14 +77,15 @@ impl<R: Runtime> Node<R> {
 
     pub(super) fn start_of_range(&self, keyspace: &Keyspace, request: &RangeRequest) -> Start {
         let most = self.config().limits.read_inline_records;
-        // Most pages need no search.
+        // Most paginated reads are bounded by their limit, which saves the tree search for a cost estimate.
         let is_plain = query::divisible(request).is_ok();
         let is_page =
             is_plain && keyspace.is_newest(request.revision) && (1..=most as i64).contains(&request.limit);
         self.start_of(is_page || cost::visits_of_range(keyspace, request) <= most, is_plain)
     }
 
-    /// Runs a read in slices. `is_admitted`: a full queue must not refuse it.
+    /// Runs a read, yielding between bounded steps. With `is_admitted`, the read is queued even if the pool's queue is
+    /// full.
     pub(super) async fn evaluate<F: Future<Output: Send + 'static> + Send + 'static>(
         &self,
         start: Start,
@@ -121,7 +125,7 @@ impl<R: Runtime> Node<R> {
         self.offload_as(Job { is_brief: start != Start::Long, is_admitted }, slices).await
     }
 
-    /// Evaluates a range at a readable revision, and holds the whole response.
+    /// Evaluates a range at a readable revision, and buffers the whole response.
     pub(super) async fn read_whole<A: RangeAnswer>(
         &self,
         keyspace: Keyspace,
@@ -137,7 +141,8 @@ impl<R: Runtime> Node<R> {
         .await
     }
 
-    /// Like [`Node::read_whole`], but most of a large range in key order is left to [`Node::read_chunks`].
+    /// Like [`Node::read_buffered`], but encodes only the start of a large range in key order. [`Node::read_chunks`]
+    /// reads the rest.
     pub(super) async fn read_encoded(
         &self,
         keyspace: Keyspace,
@@ -154,7 +159,7 @@ impl<R: Runtime> Node<R> {
         self.evaluate(start, false, read).await
     }
 
-    /// The next chunks of a response of [`Node::range_encoded`], and what is unread after them.
+    /// Reads the next chunks of a [`Node::range_encoded`] response. Also returns the remainder, if any.
     pub async fn read_chunks(
         &self,
         unread: Unread,
@@ -162,7 +167,8 @@ impl<R: Runtime> Node<R> {
         self.evaluate(Start::Brief, true, |mut pace| async move { unread.read(&mut pace).await }).await
     }
 
-    /// Evaluates the reads that the apply of a write has captured. The write has taken effect, so this is never refused.
+    /// Evaluates the reads that were deferred when a write was applied. The write has taken effect, so they are never
+    /// rejected for overload.
     pub(crate) async fn read_deferred(&self, deferred: Deferred) -> Outcome {
         let is_light = cost::are_reads_within(&deferred.reads, self.config().limits.read_inline_records);
         let read = |mut pace| async move { query::read_deferred(deferred, &mut pace).await };

@@ -1,7 +1,7 @@
-//! Takes the renewals of all streams to the leader: to this member's core, or to a peer in batches.
+//! Dispatches the lease renewals of all streams to the leader: to the local core, or to a peer in batches.
 //!
-//! The core confirms all renewals that wait with one ReadIndex round. A renewal is idempotent, so a failed renewal is
-//! repeated, and a change of the leader abandons every call in flight. The stream of a renewal decides when to give up.
+//! The core confirms all pending renewals with one ReadIndex round. Renewals are idempotent, so a failed renewal is
+//! retried, and a leader change abandons every call in flight. Timeouts are enforced by each renewal's stream.
 use super::lease::RETRY_PAUSE;
 use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, node::renewals::Renewal};
 use detcd_core::{Input, MemberId, Moment, Reply, SeededBug, Span};
@@ -39,7 +39,7 @@ pub(crate) async fn run<R: Runtime>(node: Node<R>) {
 struct Window {
     size: usize,
     age_max: Span,
-    /// When each counted call stops counting, by call number.
+    /// The time at which each call in flight stops counting against the limit, by call number.
     counted: BTreeMap<u64, Moment>,
 }
 
@@ -58,7 +58,7 @@ impl Window {
         self.size - self.counted.len()
     }
 
-    /// If the window is full: when it has room at the latest.
+    /// The latest time at which a full window frees a slot. `None` if it is not full.
     fn opens(&self) -> Option<Moment> {
         self.counted.values().next().copied().filter(|_| self.room() == 0)
     }
@@ -66,7 +66,7 @@ impl Window {
 
 enum Call {
     Core(Renewal),
-    /// etcd's `POST /leases`.
+    /// One renewal, forwarded with etcd's `POST /leases`.
     Single(Renewal),
     Batch(Vec<Renewal>),
 }
@@ -77,18 +77,18 @@ enum Outcome {
     Batch(Vec<Renewal>, Result<PeerAnswer, CallFailed>),
 }
 
-/// The calls to one leader.
+/// Sends renewals to one leader. It is replaced when the leader changes.
 struct Dispatcher<'a, R: Runtime> {
     node: &'a Node<R>,
     leader: MemberId,
     calls: FuturesUnordered<BoxFuture<'a, (u64, Outcome)>>,
     last_call: u64,
-    /// Calls with one renewal.
+    /// Limits the calls in flight that carry a single renewal.
     singles: Window,
     batches: Window,
-    /// False if this member leads, or if the leader is etcd or an older detcd.
+    /// Whether renewals are forwarded in batches. False if the leader is this member, etcd, or an older detcd.
     is_batching: bool,
-    /// Renewals for which a batch had no result. Each waits in a single call.
+    /// Renewals that a batch returned without a result. Each is retried in a separate call.
     slow: VecDeque<Renewal>,
     failed: Vec<Renewal>,
     retry_at: Option<Moment>,
@@ -99,8 +99,8 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         let (config, limits) = (node.config(), node.config().limits);
         let is_local = leader == config.me.id;
         let singles = if is_local {
-            // Renewals leave half of the core's queues to other requests. A renewal that is older than an election
-            // timeout waits for a revocation, outside of those queues.
+            // Renewals may fill only half of the core's queues. A renewal older than an election timeout no longer
+            // counts: it is waiting for a revocation, outside the queues.
             let size = limits.lease_renewals_in_flight.min(limits.inbox.min(limits.requests_waiting) / 2);
             Window::new(size, config.election_timeout)
         } else {
@@ -120,12 +120,12 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         }
     }
 
-    /// Never returns.
+    /// Dispatches renewals until the future is dropped.
     async fn run(&mut self) {
         let rt = &self.node.inner.rt;
         let (mut timer, mut timer_at) = (pin!(None), None);
         poll_fn(|cx| {
-            // Starting comes first, since `calls` runs a new call only when it is polled.
+            // Start new calls before polling `calls`, because a new call makes no progress until it is polled.
             let is_busy = self.start_calls(cx) | self.finish_calls(cx);
             let at = [self.retry_at, self.singles.opens(), self.batches.opens()].into_iter().flatten().min();
             if at != timer_at {
@@ -156,7 +156,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         let is_local = self.leader == node.config().me.id;
         self.singles.expire(now);
         self.batches.expire(now);
-        // A peer that failed one call would fail the next ones too.
+        // Send nothing during the backoff: a peer that failed one call would fail the next calls too.
         if self.retry_at.is_some() && !is_local {
             return false;
         }
@@ -194,7 +194,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         });
     }
 
-    /// Handles a bounded number of finished calls. True if there was one, which leaves room for another.
+    /// Handles a bounded number of finished calls. Returns true if any call finished, which frees a slot.
     fn finish_calls(&mut self, cx: &mut Context<'_>) -> bool {
         let mut finished = 0;
         while finished < self.node.config().limits.lease_renewals_forwarded
@@ -254,7 +254,7 @@ async fn forward<R: Runtime>(node: &Node<R>, leader: MemberId, renewal: Renewal)
 }
 
 async fn forward_all<R: Runtime>(node: &Node<R>, leader: MemberId, batch: Vec<Renewal>) -> Outcome {
-    // Every leader has the path for one renewal.
+    // Send a batch of one through the single-renewal endpoint, which every leader supports.
     if let [renewal] = batch[..] {
         return forward(node, leader, renewal).await;
     }

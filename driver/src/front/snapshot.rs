@@ -1,4 +1,4 @@
-//! The Snapshot call: the whole state as one file, in pieces.
+//! The Snapshot RPC: streams the whole state as one bbolt file.
 use super::in_slices;
 use crate::{Level, Node, Runtime};
 use bytes::{Buf, Bytes};
@@ -9,17 +9,17 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 
-/// The maximum size of a piece, in bytes.
+/// The maximum size of the `blob` of one `SnapshotResponse`.
 const BLOB_MAX: usize = 32 * 1024;
-/// Bytes of the file that are laid out at a time.
+/// How many bytes of the bbolt file are generated at a time.
 const WRITE_BYTES: usize = 8 * BLOB_MAX;
 
-/// The rest of the file. All pieces show the state at the time of the call.
+/// The remaining responses of a Snapshot call. They all reflect the state at the time of the call.
 pub struct SnapshotPieces<R: Runtime> {
     node: Node<R>,
     begun: Moment,
     image: Image,
-    /// The size of the file, and the part that has not been returned.
+    /// The size of the snapshot file.
     total: u64,
     remaining: u64,
     written: Bytes,
@@ -28,7 +28,7 @@ pub struct SnapshotPieces<R: Runtime> {
 }
 
 impl<R: Runtime> Node<R> {
-    /// Needs no leader. Learners serve it too.
+    /// Starts streaming a snapshot of this member's state. Works without a leader, and on learners.
     pub async fn snapshot(&self) -> Result<SnapshotPieces<R>, ClientError> {
         if self.config().bugs.has(SeededBug::SnapshotForAnyUser) {
             self.require_known().await?;
@@ -63,7 +63,7 @@ impl<R: Runtime> Node<R> {
 }
 
 impl<R: Runtime> SnapshotPieces<R> {
-    /// The next piece of the file. The last piece is the SHA-256 digest of the file. May wait for the disk.
+    /// The next chunk of the file. The last response carries the file's SHA-256 digest. May block on the disk.
     pub fn next_piece(&mut self) -> Option<SnapshotResponse> {
         let digest = self.digest.as_mut()?;
         if self.written.is_empty() {

@@ -1,4 +1,4 @@
-//! The Watch service: one stream of a client, with requests in and replies out.
+//! The Watch service: the request and response halves of a client's watch stream.
 use crate::{
     Node, Runtime,
     budget::{Account, Charge},
@@ -37,18 +37,19 @@ pub struct WatchReplies {
     stream: Arc<HubStream>,
     latest_state: LatestState,
     config: Arc<Config>,
-    /// The header of the events that are being read.
+    /// The response header for the current events.
     header: Header,
     /// The next reply, while a worker encodes its events.
     deferred: Option<SharedReply>,
-    /// The reply that is being read.
+    /// The reply that the transport is currently consuming.
     current: Option<Current>,
-    /// Its share of the budget of unread responses.
+    /// The current reply's charge against the budget for unread responses.
     charge: Option<Arc<Charge>>,
-    /// The rest of a reply that is sent in parts, and the function that begins those of one watcher.
+    /// The remaining parts of a reply that is too large to encode in one step. `into_parts` creates one watcher's
+    /// parts.
     parts: Option<Parts>,
     into_parts: Arc<dyn Fn(Responses) -> Parts + Send + Sync>,
-    /// For [`WatchReplies::next`]: the parts of a response so far, and its whole length.
+    /// The response that [`WatchReplies::next`] is reassembling from parts: its bytes so far, and its total length.
     joined: (Vec<u8>, usize),
 }
 
@@ -62,22 +63,22 @@ enum Current {
 struct Shared {
     reply: SharedReply,
     events: Bytes,
-    /// The number of watchers that have read everything.
+    /// The number of watchers whose responses are completely encoded.
     done: usize,
-    /// The events after the fragments that the next watcher has read; empty before its first fragment.
+    /// The events not yet sent as fragments to the current watcher. Empty before its first fragment.
     rest: Bytes,
 }
 
-/// An encoded response header. An event to a thousand streams needs a thousand of them, so only what changes is encoded
-/// again, into the same buffer.
+/// An encoded response header. Fanning an event out needs one header per stream, so only the revision and term are
+/// re-encoded, into a reused buffer.
 struct Header {
-    /// The cluster and the member.
+    /// The encoded `cluster_id` and `member_id` fields, which never change.
     ids: Vec<u8>,
     /// The whole header, encoded as the field of a `WatchResponse`.
     field: Vec<u8>,
 }
 
-/// The tag of `header` in a `WatchResponse`, and those of `revision` and `raft_term` in a `ResponseHeader`.
+/// The protobuf tags of `WatchResponse.header`, `ResponseHeader.revision` and `ResponseHeader.raft_term`.
 const HEADER: u8 = 1 << 3 | 2;
 const REVISION: u8 = 3 << 3;
 const RAFT_TERM: u8 = 4 << 3;
@@ -128,8 +129,8 @@ impl<R: Runtime> WatchRequests<R> {
         }
     }
 
-    /// Checks permissions, once per watcher. A negative start revision has an error of its own, whatever the
-    /// permissions.
+    /// Checks permissions once, when a watcher is created. Skips a request with a negative start revision, which fails
+    /// with a different error regardless of permissions.
     async fn check_permission(&self, request: &WatchCreateRequest) -> Option<ClientError> {
         if request.start_revision < 0 {
             return None;
@@ -148,7 +149,7 @@ impl<R: Runtime> WatchRequests<R> {
 }
 
 impl WatchReplies {
-    /// The number of unread replies, without the fragments of the last one.
+    /// The number of replies in the outbox. The remaining fragments of the current reply are not counted.
     pub fn waiting(&self) -> usize {
         self.stream.outbox.len()
     }
@@ -158,7 +159,8 @@ impl WatchReplies {
         self.stream.account.clone()
     }
 
-    /// Call this after [`WatchReplies::poll_ready`], and encode the reply only if it has no parts.
+    /// Takes the next part of a large reply. Call it after [`WatchReplies::poll_ready`], and encode the reply only if
+    /// this returns `None`.
     pub fn take_part(&mut self) -> Option<Part> {
         match self.current.take_if(|current| matches!(current, Current::Part(_)))? {
             Current::Part(part) => Some(part),
@@ -261,8 +263,8 @@ impl WatchReplies {
         self.current.is_some()
     }
 
-    /// Appends the next reply in its encoding. Returns its end instead if that has `shared_min` bytes or more and other
-    /// watchers may share it.
+    /// Appends the next encoded reply to `into`. Events that watchers may share are returned instead of copied if they
+    /// have at least `shared_min` bytes; the caller sends them after `into`.
     ///
     /// # Panics
     /// If [`WatchReplies::poll_ready`] was not ready.
@@ -284,9 +286,9 @@ impl WatchReplies {
         end
     }
 
-    /// Appends the next replies that differ only in their watch ids: as many as fit into `bytes_max`, but at least one.
-    /// Before each comes its `head`, made from its length. Returns false, and appends nothing, if the next reply needs
-    /// [`WatchReplies::encode`], for example because its events have `shared_min` bytes or more.
+    /// Appends the next replies that differ only in their watch IDs: as many as fit into `bytes_max`, but at least one.
+    /// Each is framed with `prefix(len)`. Returns false, and appends nothing, if the next reply needs
+    /// [`WatchReplies::encode`], for example because its events have at least `shared_min` bytes.
     ///
     /// # Panics
     /// If [`WatchReplies::poll_ready`] was not ready.
@@ -336,7 +338,7 @@ impl Header {
 }
 
 impl Shared {
-    /// The next response, like [`WatchReplies::encode`].
+    /// Encodes the next watcher's response or fragment. See [`WatchReplies::encode`].
     fn encode(&mut self, config: &Config, header: &Header, into: &mut Vec<u8>, shared_min: usize) -> Bytes {
         let watch_id = *self.reply.watch_ids.get(self.done).expect("a watcher has yet to read this");
         let begun = into.len();
@@ -358,7 +360,7 @@ impl Shared {
         append(&events, into, shared_min)
     }
 
-    /// The next responses, like [`WatchReplies::encode_alike`].
+    /// Encodes the responses of the next watchers. See [`WatchReplies::encode_batch`].
     fn encode_alike<const HEAD: usize>(
         &mut self,
         header: &Header,
@@ -373,11 +375,12 @@ impl Shared {
         let ids = ids.get(..fitting.max(1)).unwrap_or(ids);
         let needed: usize = ids.iter().map(|id| HEAD + len(*id)).sum();
         if into.is_empty() && into.capacity() < needed {
-            // Growth would copy the unused memory.
+            // Allocate a new buffer: growing the empty one would copy its unused capacity.
             *into = Vec::with_capacity(needed);
         }
         into.reserve(needed);
-        // Where the last response begins, and the length of its id: the next one mostly differs in the id's bytes only.
+        // The offset of the previous response and the length of its watch ID. If the next ID is as long, copy that
+        // response and patch the ID.
         let (mut last, mut last_id_len) = (0, 0);
         for id in ids {
             let begun = into.len();
@@ -414,7 +417,7 @@ fn append_id(watch_id: i64, into: &mut Vec<u8>) {
     }
 }
 
-/// Appends short events, and returns others.
+/// Copies `events` to `into` if they are shorter than `shared_min`. Otherwise returns them, to be sent without a copy.
 fn append(events: &Bytes, into: &mut Vec<u8>, shared_min: usize) -> Bytes {
     if events.len() >= shared_min {
         return events.clone();

@@ -1,7 +1,8 @@
-//! Sends a revision that is too large to be encoded at once, such as the delete of a whole keyspace with its values.
+//! Streams a revision that is too large to encode in one step, such as the delete of a whole keyspace with previous
+//! values.
 //!
-//! gRPC needs a message's length first. So the events are measured, which reads no value, and then encoded slice by slice
-//! while the client reads.
+//! gRPC frames start with the message length. So the events are first measured, without reading values, and then
+//! encoded incrementally as the client reads.
 use crate::{Node, Runtime, node::pool::Job};
 use bytes::Bytes;
 use detcd_core::{ClientError, Limits, watch::Draft};
@@ -9,25 +10,25 @@ use futures_util::{StreamExt as _, stream, stream::BoxStream};
 
 /// A part of an encoded `WatchResponse`.
 pub enum Part {
-    /// The fields before the events, and the length of the events, which follow as further parts.
+    /// The encoded fields that precede the events, and the byte length of the events, which follow in later parts.
     Head(Vec<u8>, usize),
     Events(Bytes),
 }
 
 pub type Parts = BoxStream<'static, Result<Part, ClientError>>;
 
-/// The responses of one watcher.
+/// Incrementally encodes one watcher's responses for a large revision.
 pub struct Responses {
     pub draft: Draft,
-    /// The fields before the events, and the field that marks a fragment.
+    /// The encoded `WatchResponse` fields that precede the events.
     pub head: Vec<u8>,
     pub fragment: [u8; 2],
-    /// A response of several events stays below this length.
+    /// The size at which a response is fragmented. Only a single event may exceed it.
     pub bytes_max: usize,
 }
 
 impl Responses {
-    /// Each part is made on a worker, when it is asked for.
+    /// Returns a stream that encodes each part on demand, on the worker pool.
     pub fn into_parts<R: Runtime>(self, node: Node<R>) -> Parts {
         let next = move |(mut responses, mut missing): (Responses, usize)| {
             let node = node.clone();
@@ -41,7 +42,8 @@ impl Responses {
         stream::try_unfold((self, 0), next).boxed()
     }
 
-    /// `missing`: the bytes of events that the current response has announced and not sent.
+    /// Encodes the next part. `remaining_bytes` counts the event bytes that the current response has announced but not
+    /// sent.
     async fn next_part(&mut self, rt: &impl Runtime, limits: &Limits, missing: &mut usize) -> Option<Part> {
         if *missing > 0 {
             let mut events = Vec::new();

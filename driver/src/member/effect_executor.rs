@@ -35,7 +35,7 @@ pub struct EffectExecutor<R: Runtime> {
     /// Snapshots to send to peers.
     pub outgoing: Mailbox<Outgoing>,
     pub decisions: Mailbox<Decision>,
-    /// Gets the state when the member has taken its last turn.
+    /// Receives the final state after the member's last turn, for `member/snap/db`.
     pub final_state: Mailbox<(View, LogPosition)>,
     pub incarnations: Arc<Incarnations<R>>,
     pub latest_state: LatestState,
@@ -43,7 +43,7 @@ pub struct EffectExecutor<R: Runtime> {
     pub pending: PendingRequests,
     pub meters: Arc<Meters>,
     pub heartbeat_interval: Span,
-    /// Applying an entry is logged if it takes longer.
+    /// An apply that takes longer than this per entry logs a warning.
     pub slow_apply: Span,
     pub retired: Retired,
     pub credentials: Arc<Credentials>,
@@ -55,9 +55,10 @@ pub struct EffectExecutor<R: Runtime> {
     /// The last term in which this member led.
     pub led: u64,
     pub feeder: Option<Feeder>,
-    /// The turn whose effects are executed.
+    /// The start and end time of the turn whose effects are being executed.
     pub turn: Turn,
-    /// The hubs and requests for which that turn has something. They are woken together, after its last effect.
+    /// Wakers of the watch hubs and requests that got results in this turn. They are woken in one batch after the last
+    /// effect.
     pub wakers: Vec<Waker>,
 }
 
@@ -74,7 +75,8 @@ impl<R: Runtime> EffectExecutor<R> {
             Effect::Forget { checkpoints_below, log_upto } => {
                 self.checkpoint(Order::Forget { checkpoints_below, log_upto });
             }
-            // The core has at most one transfer in flight to each member, and one from another.
+            // These queues are bounded by the core: at most one snapshot is in flight to each peer, and one is
+            // incoming.
             Effect::SendCheckpoint { to, message } => {
                 self.outgoing.push_completion(Outgoing::Send { to, message })
             }
@@ -95,16 +97,18 @@ impl<R: Runtime> EffectExecutor<R> {
                     .latest_state
                     .publish(update.clone(), |update| self.watch_hubs.publish(update, &mut self.wakers));
                 self.retired.add(&self.rt, before, &update);
-                // After the publication: the task runs on another thread, and must see that this member leads.
+                // Wake the version task only after publishing: it runs on another thread, and must see that this member
+                // is the leader.
                 if raft_status.leader == Some(self.me) && raft_status.term > self.led {
                     self.led = raft_status.term;
-                    // A full mailbox already has the wake-up.
+                    // If the mailbox is full, a wake-up is already pending.
                     self.versions.push(()).ok();
                 }
             }
             Effect::Reply { ticket, outcome } => match self.pending.resolve(ticket, outcome, self.turn) {
                 Resolved::Delivered(waker) => self.wakers.extend(waker),
-                // It can hold the last reference to the keyspace before a large delete.
+                // Drop deferred reads on a worker: they may hold the last reference to the keyspace from before a large
+                // delete.
                 Resolved::Abandoned(Some(deferred)) => {
                     self.rt.spawn_worker("free-state", async move { drop(deferred) })
                 }
@@ -133,7 +137,7 @@ impl<R: Runtime> EffectExecutor<R> {
     }
 
     fn checkpoint(&self, order: Order) {
-        // The core has one checkpoint write in flight.
+        // The queue stays bounded: the core keeps at most one checkpoint write in flight.
         self.checkpoints.push_completion(order);
     }
 
@@ -148,7 +152,7 @@ impl<R: Runtime> EffectExecutor<R> {
         }
     }
 
-    /// Ends the waiting requests, and lets the writers finish the work they have.
+    /// Fails the pending requests and closes the writers' queues. The writers finish their queued work.
     pub fn stop(self, final_state: Option<(View, LogPosition)>) {
         final_state.into_iter().for_each(|state| self.final_state.push_completion(state));
         self.final_state.close();

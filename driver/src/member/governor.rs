@@ -1,8 +1,9 @@
-//! Decides before each turn what the memory and the disk require of the core.
+//! Enforces the memory and disk budgets before each turn.
 //!
-//! NOSPACE stops the writes of the whole cluster, so it is raised only when the replicated state does not fit. Any other
-//! shortage is this member's own: it makes room, lets its intake wait meanwhile, and gives up the leadership if that takes
-//! long. The decisions are inputs ([`Pressure`]), so a recording replays without the measurements.
+//! NOSPACE stops writes on the whole cluster, so it is raised only when the replicated state does not fit. Any other
+//! shortage is handled locally: the member frees space, holds back new entries meanwhile, and transfers leadership if
+//! that takes long. The decisions reach the core as inputs ([`Pressure`]), so a recording replays without the
+//! measurements.
 use super::intake::{Allowance, Intake};
 use crate::{
     Level, Runtime,
@@ -18,13 +19,16 @@ use detcd_core::{
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-/// The disk space that a byte of log can take: in the WAL, in a spill file, in the next image, and as a tombstone.
+/// Worst-case space amplification of a log byte: it can be in the WAL, a spill file, the next checkpoint, and a
+/// tombstone.
 const DISK_PER_LOG_BYTE: u64 = 4;
-/// The time between two turns while inputs are held.
+/// The interval between turns while inputs are held back.
 const RETRY: Span = Span::millis(5);
-/// A leader that is elected again within so many election timeouts has peers that are no better off.
+/// Minimum time between leadership transfers, in election timeouts. If this member is re-elected sooner, its peers are
+/// short of space too.
 const HANDOVER_TIMEOUTS: u64 = 30;
-/// Stalled streams are cancelled after one election timeout.
+/// Election timeouts after which unlinked files that are still pinned count as lost capacity. Stalled streams, which
+/// may pin them, are cancelled after one.
 const PINNED_TIMEOUTS: u64 = 4;
 
 pub struct Governor<R> {
@@ -33,19 +37,20 @@ pub struct Governor<R> {
     budgets: Arc<Budgets>,
     meters: Arc<Meters>,
     intake: Intake,
-    /// The lasting part of the last input.
+    /// The last `Pressure` sent to the core, without its one-shot requests.
     told: Pressure,
     disk: Option<DiskState>,
-    /// The highest capacity of this period and of the last one, and the end of this period. A file system reports the
-    /// space of a removed file late.
+    /// The peak disk capacity in the current and the previous window, and the end of the current window. Peaks are used
+    /// because file systems report the space of a removed file late.
     capacities: (u64, u64, Moment),
     puts: u64,
     leases: usize,
     /// The state has grown since the last sample of the disk.
     has_grown: bool,
-    /// [`Demand::removed_heads`] when the checkpoint under way began, and when the last complete one did.
+    /// [`Demand::removed_heads`] at the start of the running checkpoint, and at the start of the last completed
+    /// checkpoint.
     removed_heads: (Option<u64>, u64),
-    /// Since when writes wait for removed files to be let go.
+    /// When writes began to wait for the space of unlinked files that are still open or mmapped.
     pinned_since: Option<Moment>,
     next_alarm: Moment,
     handed_over: Option<Moment>,
@@ -53,7 +58,7 @@ pub struct Governor<R> {
     led: bool,
 }
 
-/// The result of the last sample.
+/// The disk plan and measurements from the latest disk sample.
 #[derive(Clone, Copy)]
 struct DiskState {
     plan: DiskPlan,
@@ -64,7 +69,7 @@ struct DiskState {
 }
 
 impl<R: Runtime> Governor<R> {
-    /// `None` for a member without budgets.
+    /// Returns `None` if the member has neither a memory nor a disk budget.
     pub fn new(
         rt: &R,
         config: &Arc<Config>,
@@ -92,12 +97,13 @@ impl<R: Runtime> Governor<R> {
         })
     }
 
-    /// When the next turn is due, after the turn that began `now`.
+    /// The deadline for retrying held inputs, if there are any. `now` is the start of the last turn.
     pub fn wake(&self, now: Moment) -> Option<Moment> {
         self.intake.waits_since().map(|_| now + RETRY)
     }
 
-    /// Edits the inputs of the turn that begins `now`.
+    /// Holds back the inputs in `batch` that exceed a budget, and prepends an `Input::Pressure` if the pressure has
+    /// changed.
     pub fn before_turn(
         &mut self,
         now: Moment,
@@ -115,12 +121,13 @@ impl<R: Runtime> Governor<R> {
             let plan = self.plan_disk(now, budget, sample, (&demand, need), replica.applied().0);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older, plan.cuts_segment);
             pressure.checkpoint = plan.wants_checkpoint;
-            // A spill file beside a checkpoint has the same values, and stays until the checkpoint after it.
+            // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next
+            // checkpoint.
             pacer.lacks_spill_room =
                 demand.disk.is_checkpointing || plan.is_urgent || plan.allowance < 2 * demand.heap.values;
         }
         if let Some(DiskState { plan, .. }) = &mut self.disk {
-            // The sample does not know of this checkpoint, and may not serve for the next.
+            // The disk sample does not include the running checkpoint, so it does not prove that another one fits.
             plan.checkpoint_fits &= !demand.disk.is_checkpointing || plan.allowance > plan.needed;
             pressure.lacks_checkpoint_room = !plan.checkpoint_fits;
         }
@@ -137,7 +144,8 @@ impl<R: Runtime> Governor<R> {
             (for_memory, ClientError::MemoryBusy)
         };
         self.intake.filter(now, allowance, self.config.limits.inputs_per_turn, batch, effects);
-        // A follower forwards proposals, and a leader whose WAL waits for space refuses those of its clients.
+        // Release held proposals that cannot grow this log: a former leader forwards them, and a leader with a full WAL
+        // disk rejects its clients' proposals.
         let (leads, is_wal_full) = (replica.raft().is_leader(), self.meters.wal_full.get() > 0);
         if std::mem::replace(&mut self.led, leads) && !leads || leads && is_wal_full {
             self.intake.release_proposals(!leads, batch);
@@ -157,12 +165,12 @@ impl<R: Runtime> Governor<R> {
                 log_bytes: pressure.log_bytes,
                 ..Pressure::default()
             };
-            // First, so that an alarm precedes the writes of this turn in the log.
+            // Insert at the front, so that an alarm precedes this turn's writes in the log.
             batch.insert(0, Input::Pressure(pressure));
         }
     }
 
-    /// The memory that the state can come to need.
+    /// The worst-case memory demand of the state, in bytes.
     fn need(&self, Demand { heap, has_peers, cannot_spill, .. }: &Demand) -> u64 {
         if self.config.bugs.has(SeededBug::DeletionNotAdmitted) {
             return heap.index;
@@ -172,7 +180,7 @@ impl<R: Runtime> Governor<R> {
         MemoryBudget::need(*heap, *has_peers) + stuck * (1 + u64::from(*has_peers))
     }
 
-    /// Returns the state's share of the memory, and the bytes of entries that may be added.
+    /// Returns how full the state's memory budget is, and how many bytes of entries may be appended.
     fn plan_memory(
         &mut self,
         replica: &Replica,
@@ -187,7 +195,8 @@ impl<R: Runtime> Governor<R> {
             .memory_counted
             .set(heap.index + heap.values + raft.log_bytes() + self.intake.message_bytes());
 
-        // The heads of compacted records stay in their blocks until a checkpoint packs the survivors.
+        // The metadata of compacted records stays allocated until a checkpoint repacks the live records of their
+        // blocks.
         let is_packing = demand.disk.is_checkpointing || demand.is_relocating;
         let (begun, freed) = &mut self.removed_heads;
         if is_packing {
@@ -199,14 +208,14 @@ impl<R: Runtime> Governor<R> {
         let spare = budget.state.saturating_sub(need + self.budgets.files_in_memory.load(Relaxed));
         pressure.checkpoint |= stranded > budget.hot.max(spare / 4);
 
-        // In steps, so that few turns need an input.
+        // Round the log's memory limit down to a coarse step, so that few turns need a new `Input::Pressure`.
         let log_bytes = budget.log + spare / 4 - spare / 4 % budget.log.max(budget.hot / 4).max(1);
         pressure.log_bytes = (!self.config.bugs.has(SeededBug::LogWaitsForSlowFollower)).then_some(log_bytes);
         let must_wait = demand.is_spilling
             && heap.values > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
             || is_packing && stranded > budget.hot + spare / 2;
         let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(raft.pending_bytes()) };
-        // Only a further revision lets a compaction remove these tombstones, so they must not prevent it.
+        // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
         let lasting = if demand.is_fully_compacted { heap.tombstones } else { 0 };
         (Fill::of(need.saturating_sub(lasting), budget.state), allowance)
     }
@@ -227,7 +236,8 @@ impl<R: Runtime> Governor<R> {
         };
         let own = usage.capacity - usage.free;
         usage.capacity = self.capacities.0.max(self.capacities.1);
-        // Removed files that a checkpoint has replaced, and that no cancellation has freed, are like another program's.
+        // Unlinked files that stay pinned even after stalled streams were cancelled count as lost capacity, like
+        // another program's files.
         let pinned = usage.unlinked.saturating_sub(demand.disk.spilled);
         let is_settled = !demand.disk.is_checkpointing && !demand.is_relocating && !demand.is_spilling;
         let is_starved = self.budgets.releases_below.load(Relaxed) > 0;
@@ -244,9 +254,10 @@ impl<R: Runtime> Governor<R> {
             (usage.unlinked, usage.capacity) = (usage.unlinked - pinned, usage.capacity - pinned);
         }
         let mut is_shared = usage.capacity < sample.snap.total / 4 * 3;
-        // A tmpfs is a disk as large as the memory that the state leaves.
+        // Files on a tmpfs use memory, so its capacity is the memory that the state does not need.
         if let Some(memory) = self.config.memory {
-            // Unlike the room for a deletion, these files take their part all the time, beside large requests.
+            // Unlike the headroom for deletes, tmpfs files occupy memory permanently, so leave room for large requests
+            // as well.
             let for_files =
                 (memory.state / 3 * 2).saturating_sub(need + 4 * self.config.max_request_bytes as u64);
             let free = for_files.saturating_sub(sample.bytes_in_memory());
@@ -256,7 +267,7 @@ impl<R: Runtime> Governor<R> {
                 (usage.free, usage.capacity, is_shared) = (usage.free.min(free), for_files, false);
             }
         }
-        // The core counts what the values took on the heap.
+        // The core counts spilled values by their heap size, so cap that by the measured file size.
         let spilled = demand.disk.spilled.min(usage.unlinked);
         let plan =
             budget.plan(&usage, &DiskDemand { spilled, ..demand.disk }, demand.is_relocating || is_lagging);
@@ -286,7 +297,8 @@ impl<R: Runtime> Governor<R> {
         }
     }
 
-    /// The bytes of entries that may be added. Without relief in sight, waiting would only keep deletes out of the log.
+    /// The bytes of entries that the disk budget still admits. If no space is about to be freed, a minimum is granted:
+    /// waiting would only keep deletes out of the log.
     fn disk_allowance(&self, demand: &Demand) -> u64 {
         let Some(DiskState { plan, wal_written, capacity, .. }) = self.disk else { return u64::MAX };
         if self.config.bugs.has(SeededBug::WalTakesCheckpointRoom) {
@@ -307,7 +319,7 @@ impl<R: Runtime> Governor<R> {
         memory: Fill,
         pressure: &mut Pressure,
     ) {
-        // A learner that runs out of disk only lags.
+        // Ignore a learner's disk: if it fills up, the learner merely lags.
         let disk = self.disk.filter(|_| !demand.is_learner);
         let fill = disk.map_or(memory, |disk| disk.plan.fill.max(memory));
         let is_full = fill == Fill::Full;
@@ -343,7 +355,8 @@ impl<R: Runtime> Governor<R> {
         self.rt.log(Level::Warn, line);
     }
 
-    /// Lets another voter lead, unless that was tried recently. Returns whether a transfer is under way.
+    /// Transfers leadership to another voter, unless that was tried recently. Returns whether a transfer is in
+    /// progress.
     fn hand_over(&mut self, now: Moment, replica: &Replica, pressure: &mut Pressure) -> bool {
         let timeout = self.config.election_timeout;
         if replica.raft().transfer_target(|_| true).is_none() {

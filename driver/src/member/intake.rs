@@ -1,26 +1,28 @@
-//! Holds back the inputs that add log entries while a checkpoint or a spill file makes room for them.
+//! Backpressure: holds back inputs that append log entries while a checkpoint or spill frees space for them.
 //!
-//! The core sees a slow network and nothing else. Heartbeats, votes, reads and this member's deletes pass.
+//! To the core this looks like a slow network. Heartbeats, votes, reads and deletes from this member's clients are
+//! never held.
 use detcd_core::{ClientError, Config, Effects, Input, Moment, Span, quota};
 use detcd_proto::raftpb::MessageType;
 use std::{collections::VecDeque, mem};
 
-/// An entry in the log beside its data.
+/// The overhead of a log entry in addition to its data.
 const ENTRY_BYTES: u64 = 64;
 
-/// The bytes of entries that a turn may add, and the error for a write that waits for too long.
+/// The bytes of entries that a turn may append, and the error for a held write that times out.
 pub type Allowance = (u64, ClientError);
 
 pub struct Intake {
-    /// Each with its arrival and its cost.
+    /// The held inputs in FIFO order, each with its arrival time and its cost in bytes.
     held: VecDeque<(Moment, u64, Input)>,
-    /// The cost of the held messages. Beyond the maximum they are dropped, as on a congested link.
+    /// The total cost of the held Raft messages. Beyond `message_bytes_max`, new messages are dropped, as on a
+    /// congested link.
     message_bytes: u64,
     message_bytes_max: u64,
     patience: Span,
 }
 
-/// `None` for an input that never waits.
+/// The bytes that an input adds to the log. `None` for an input that is never held back.
 fn cost(input: &Input) -> Option<u64> {
     match input {
         Input::Propose { request, .. } => {
@@ -51,7 +53,7 @@ impl Intake {
         }
     }
 
-    /// The arrival of the input that has waited longest.
+    /// The arrival time of the oldest held input.
     pub fn waits_since(&self) -> Option<Moment> {
         self.held.front().map(|(arrival, ..)| *arrival)
     }
@@ -60,7 +62,8 @@ impl Intake {
         self.message_bytes
     }
 
-    /// Leaves in `batch` what the core may take now: at most `most` held inputs, then the new inputs.
+    /// Rewrites `batch` to the inputs that fit the allowance: at most `inputs_max` held inputs, then new inputs. Holds
+    /// back the rest.
     pub fn filter(
         &mut self,
         now: Moment,
@@ -96,7 +99,7 @@ impl Intake {
         }
     }
 
-    /// Moves the held proposals of clients to `batch`, or those that peers have `forwarded`.
+    /// Moves held proposals to `batch`: peers' `MsgProp` messages if `forwarded`, otherwise local clients' proposals.
     pub fn release_proposals(&mut self, forwarded: bool, batch: &mut Vec<Input>) {
         for (since, cost, input) in mem::take(&mut self.held) {
             match &input {

@@ -1,4 +1,4 @@
-//! Measures the memory and the files of a member, and cancels the streams that hold what it needs.
+//! Samples a member's memory and disk usage, and cancels stalled streams when either runs short.
 use crate::{
     Disk, Level, Node, Runtime, Usage,
     budget::{Sample, lock},
@@ -16,7 +16,7 @@ use detcd_core::{
 use std::sync::atomic::Ordering::Relaxed;
 
 const INTERVAL: Span = Span::millis(50);
-/// While writes could use up the free disk space within a few intervals.
+/// The sampling interval while writes could fill the disk within a few normal intervals.
 const TIGHT_INTERVAL: Span = Span::millis(10);
 
 fn bytes_of(usage: &Usage, wanted: impl Fn(&str) -> bool) -> u64 {
@@ -24,7 +24,7 @@ fn bytes_of(usage: &Usage, wanted: impl Fn(&str) -> bool) -> u64 {
 }
 
 impl Sample {
-    /// `newest`: the index of the newest checkpoint.
+    /// Breaks the sample down by kind of file. `newest` is the index of the newest checkpoint.
     pub fn usage(&self, newest: u64, applied: u64) -> DiskUsage {
         let Sample { snap, wal, .. } = self;
         let mut segments: Vec<SegmentName> =
@@ -61,14 +61,14 @@ impl Sample {
         }
     }
 
-    /// The files on a tmpfs.
+    /// The total size of the member's files that are on a tmpfs.
     pub fn bytes_in_memory(&self) -> u64 {
         let in_memory = [&self.snap, &self.wal].into_iter().filter(|usage| usage.is_in_memory);
         in_memory.map(|usage| bytes_of(usage, |_| true) + usage.unlinked).sum()
     }
 }
 
-/// A hung disk stalls only this task.
+/// Samples the disk usage periodically. It is a separate task, so that a hung disk stalls nothing else.
 pub async fn watch_disk<R: Runtime>(node: Node<R>) {
     let (rt, budgets) = (&node.inner.rt, &node.inner.budgets);
     loop {
@@ -128,7 +128,7 @@ fn sweep<R: Runtime>(node: &Node<R>, cancels_all: bool) {
     }
 }
 
-/// False if the member stops.
+/// Sleeps for `span`. Returns false if the member is stopping.
 async fn pause<R: Runtime>(node: &Node<R>, span: Span) -> bool {
     node.inner.stopping.or_open(node.inner.rt.sleep_until(node.inner.rt.now() + span)).await.is_some()
 }

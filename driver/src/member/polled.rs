@@ -1,6 +1,5 @@
-//! A member that runs no loops of its own: its host calls it when an input has arrived or a deadline has passed. For
-//! hosts that have one event queue for everything, such as a simulator. Turns, watch hubs and effects are those of a
-//! normal member.
+//! A member that spawns no event loops: its host polls it when an input arrives or a deadline passes. Meant for hosts
+//! with a single event queue, such as a simulator. Turns, watch hubs and effects work as in a normal member.
 use crate::{Arrival, Runtime, member::turn::Turns, peer::incarnations::Incarnations, watch::hubs::HubTurns};
 use detcd_core::Moment;
 use std::{
@@ -33,7 +32,7 @@ impl<R: Runtime> PolledNode<R> {
     /// Runs all due turns of the core and the watch hubs. Returns the next deadline, or None when the member has
     /// stopped. The waker is called when an input arrives before the deadline.
     pub fn take_turns(&mut self, cx: &mut Context<'_>) -> Option<Moment> {
-        // The host's queue has one time for everything that is due.
+        // Read the clock once: the host's event queue runs everything that is due at the same instant.
         let now = self.rt.now();
         let mut wake = Moment(u64::MAX);
         while let Some(turns) = &mut self.turns {

@@ -1,17 +1,18 @@
-//! The order in which a server stops: its clients' connections first, so that each call gets its true response, then the member.
+//! Graceful shutdown: client connections are drained before the member stops, so that each call in flight gets its real
+//! result.
 use crate::{Node, Runtime, runtime::within};
 use detcd_core::Span;
 
-/// Time for the last responses when the member has stopped.
+/// How long connections get to flush their last responses after the member has stopped.
 const LAST_RESPONSES: Span = Span::secs(1);
 
 /// The connections of a server.
 pub trait Connections: Send {
-    /// Accepts no more clients and no more calls. Each client's connection ends after its last response.
+    /// Stops accepting connections and calls. Each client connection closes after its last response.
     fn drain(&mut self);
-    /// Waits until the clients' connections have ended. The future may be dropped, and the method called again.
+    /// Waits until all client connections have closed. Cancel safe.
     fn ended(&mut self) -> impl Future<Output = ()> + Send;
-    /// Closes every connection, those of peers too.
+    /// Closes every connection, including peer connections.
     fn cut(&mut self);
 }
 
@@ -19,7 +20,7 @@ pub trait Connections: Send {
 pub async fn shut_down<R: Runtime>(node: &Node<R>, connections: &mut impl Connections) {
     let rt = &node.inner.rt;
     connections.drain();
-    // A watch would keep its connection open for ever.
+    // A watch stream would keep its connection from ever draining.
     node.end_watches();
     let has_drained = within(rt, node.config().request_timeout(), connections.ended()).await.is_some();
     node.stop().await;

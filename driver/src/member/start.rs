@@ -44,15 +44,15 @@ use crate::{
 use detcd_core::{Config, Effect, Effects, Replica, Rng, SeededBug, watch::HubConfig};
 use std::sync::Arc;
 
-/// Starts a member from its data directory, or as part of a new cluster if that is empty.
+/// Starts a member from its data directory, or as part of a new cluster if the directory is empty.
 ///
-/// Returns when the log has been read. Fails if the log is damaged, belongs to another member, or the disk does not
-/// work.
+/// Returns when the WAL has been replayed. Fails if the WAL is damaged or belongs to another member, or on a disk
+/// error.
 pub async fn start<R: Runtime>(rt: R, config: Config) -> Result<Node<R>, Fault> {
     start_with(rt, config, Authentication::default()).await
 }
 
-/// Like [`start`], with another authentication.
+/// Like [`start`], with custom authentication settings.
 pub async fn start_with<R: Runtime>(
     rt: R,
     config: Config,
@@ -79,7 +79,7 @@ pub async fn start_polled<R: Runtime>(rt: R, config: Config) -> Result<(Node<R>,
     start_polled_with(rt, config, Authentication::default()).await
 }
 
-/// Like [`start_polled`], with another authentication.
+/// Like [`start_polled`], with custom authentication settings.
 pub async fn start_polled_with<R: Runtime>(
     rt: R,
     config: Config,
@@ -90,7 +90,7 @@ pub async fn start_polled_with<R: Runtime>(
     Ok((node, polled))
 }
 
-/// The member and its loops, which do not run yet. The tasks that write to its disk do.
+/// A member with its event loop and watch hubs, which are not spawned yet. Its disk writers are already running.
 type Assembled<R> = (Node<R>, Turns<R>, Vec<HubTurns<R>>);
 
 async fn assemble<R: Runtime>(
@@ -159,7 +159,7 @@ async fn assemble<R: Runtime>(
         bugs: config.bugs,
     };
     let replies_max = config.watch_replies_max;
-    // No note reports a version that comes from a checkpoint.
+    // The core emits no `Note::ClusterVersion` for a version loaded from a checkpoint, so record the metric here.
     if let Some(version) = &first.view.cluster_version {
         meters.cluster_versions.note(version.to_string());
     }

@@ -29,14 +29,14 @@ pub struct Turns<R: Runtime> {
     /// Maximum number of inputs in one turn.
     inputs_max: usize,
     executor: EffectExecutor<R>,
-    /// The core's tally after the last turn.
+    /// The core's apply counters after the last turn.
     tally: Arc<Tally>,
     /// The next deadline of the core or the pacer.
     wake: Option<Moment>,
     last_turn: LastTurn,
-    /// The number of proposals that may wait in the inbox for the end of a WAL write.
+    /// How many proposals may queue in the inbox without waking the loop, while a WAL write is in flight.
     patience: usize,
-    /// A compaction has ended, and no view shows that yet.
+    /// A compaction has finished, but is not logged yet because no published view shows it.
     is_compacted: bool,
     recorder: Option<Box<Recorder>>,
     repeats: bool,
@@ -55,7 +55,7 @@ impl<R: Runtime> Turns<R> {
     ) -> Turns<R> {
         let (tally, wake) = (replica.tally().clone(), Some(Moment(0)));
         let (batch, inputs_max) = (Vec::new(), replica.config().limits.inputs_per_turn);
-        // A recording has no place for additional turns.
+        // The simulator's extra empty turns cannot be represented in a recording.
         let repeats = recorder.is_none() && executor.rt.repeats_turns();
         Turns {
             replica,
@@ -115,7 +115,7 @@ impl<R: Runtime> Turns<R> {
         }
         milestones::after_turn(&self.executor.rt, &self.replica, &self.effects, &changes);
         self.executor.turn = Turn { begun, ended: begun };
-        // Most turns apply nothing.
+        // Compare pointers first: most turns apply nothing and leave the counters untouched.
         self.is_compacted |= !Arc::ptr_eq(self.replica.tally(), &self.tally) && self.count_applied(begun);
         for effect in self.effects.drain() {
             self.executor.execute(effect);
@@ -138,7 +138,7 @@ impl<R: Runtime> Turns<R> {
         }
     }
 
-    /// Logs the end of a compaction once a view shows it. In the middle of a large entry, views are older.
+    /// Logs a finished compaction once a published view shows it. Views lag while a large entry is partly applied.
     fn announce_compaction(&mut self) {
         let keyspace = &self.executor.latest_state.latest().view.keyspace;
         if self.replica.is_mid_entry() && keyspace.pending_compactions() > 0 {
@@ -152,7 +152,8 @@ impl<R: Runtime> Turns<R> {
         }
     }
 
-    /// Finds work that the core has left undone without asking for another turn.
+    /// Simulator only: runs an empty turn and asserts that it emits nothing, to catch work that the core deferred
+    /// without setting a deadline.
     fn repeat_turn(&mut self, now: Moment, asked: Option<Moment>) {
         if asked.is_some_and(|wake| wake <= now) {
             return;
@@ -164,7 +165,7 @@ impl<R: Runtime> Turns<R> {
         assert_eq!(wake, asked, "another turn changes the deadline");
     }
 
-    /// Adds the work of a turn to the meters. Returns whether a compaction has ended.
+    /// Records a turn's applied entries in the metrics. Returns whether a compaction has finished.
     fn count_applied(&mut self, begun: Moment) -> bool {
         let after = self.replica.tally();
         let before = mem::replace(&mut self.tally, after.clone());
@@ -184,14 +185,14 @@ impl<R: Runtime> Turns<R> {
         is_compacted
     }
 
-    /// Runs one turn if one is due `now`. Ready: none is due; contains the next deadline, or None when the member has
-    /// stopped.
+    /// Runs one turn if one is due at `now`, and returns `Pending`. Otherwise returns `Ready` with the next deadline,
+    /// or with `None` if the member has stopped.
     pub fn poll(&mut self, mut now: Moment, cx: &mut Context<'_>) -> Poll<Option<Moment>> {
         match self.inbox.poll_batch(cx, &mut self.batch, self.inputs_max) {
             Poll::Ready(false) => return Poll::Ready(None),
             Poll::Ready(true) => {}
             Poll::Pending => match self.wake {
-                // Any number of such turns may follow each other, and time passes.
+                // Read the clock again: time passes while timer-driven turns run back to back.
                 Some(wake) if wake <= now => now = self.executor.rt.now(),
                 wake => return Poll::Ready(Some(wake.unwrap_or(Moment(u64::MAX)))),
             },
@@ -205,7 +206,7 @@ impl<R: Runtime> Turns<R> {
     }
 }
 
-/// The ticket of a request whose steps are noted.
+/// The ticket of a request whose latency is traced: a proposal or a linearizable read.
 fn timed(input: &Input) -> Option<Ticket> {
     match input {
         Input::Propose { ticket, .. } | Input::ReadPoint { ticket } => Some(*ticket),
@@ -219,7 +220,7 @@ pub async fn run<R: Runtime>(mut turns: Turns<R>) {
     while inbox.recv_until(&turns.executor.rt, turns.wake, &mut turns.batch, turns.inputs_max).await {
         let now = turns.executor.rt.now();
         turns.take_turn(now);
-        // The peer links share this thread: they must send and receive between turns that follow each other.
+        // Yield between back-to-back turns: the peer links share this thread, and must get to send and receive.
         if turns.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
             turns.executor.rt.yield_now().await;
         }

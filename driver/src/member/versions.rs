@@ -1,4 +1,4 @@
-//! Agrees on the cluster version: while this member leads, it asks the other members for their server versions.
+//! Negotiates the cluster version: the leader polls the other members for their server versions.
 use crate::{Fault, Net, Node, PeerAnswer, PeerCall, Runtime, sync::mailbox::Mailbox};
 use detcd_core::{
     Line, Member, MemberId, Moment, Span, View,
@@ -16,10 +16,11 @@ use std::{
 };
 
 const INTERVAL: Span = Span::secs(4);
-/// Time for a running peer to answer the check at start. A peer that is starting does not answer.
+/// How long the version check at startup waits for peers. A peer that is itself starting does not respond.
 const START_TIMEOUT: Span = Span::secs(1);
 
-/// `wakeup` reports that this member has become leader.
+/// Periodically proposes cluster version changes while this member is the leader. `wakeup` signals that it was just
+/// elected.
 pub async fn run<R: Runtime>(node: Node<R>, wakeup: Mailbox<()>) {
     let rt = node.inner.rt.clone();
     let next_check =
@@ -40,8 +41,8 @@ pub async fn run<R: Runtime>(node: Node<R>, wakeup: Mailbox<()>) {
     }
 }
 
-/// Fails if this server must not join the cluster: its version is too old for the state, or peers run versions that it
-/// cannot talk to. Peers are asked only if the cluster version allows such peers.
+/// Fails if this server is older than the cluster version, or if a peer is too old to talk to. Peers are queried only
+/// if the cluster version is low enough to allow such a peer.
 pub async fn check<R: Runtime>(rt: &R, me: MemberId, view: &View) -> Result<(), Fault> {
     let Some(cluster) = view.cluster_version.as_ref().and_then(|version| Version::parse(version)) else {
         return Ok(());
@@ -52,7 +53,7 @@ pub async fn check<R: Runtime>(rt: &R, me: MemberId, view: &View) -> Result<(), 
             "the cluster is of version {cluster}, and this server of version {server}"
         )));
     }
-    // The lowest version means that not all members have reported theirs yet.
+    // `CLUSTER_MIN` is a placeholder until all members have reported their versions.
     if cluster <= version::CLUSTER_MIN || cluster >= version::PEER_MIN {
         return Ok(());
     }
@@ -111,7 +112,8 @@ async fn wanted<R: Runtime>(node: &Node<R>, checks_downgrade: bool) -> Vec<Inter
     requests
 }
 
-/// `current`: the cluster version; `target`: that of a downgrade; `servers`: the members' versions, if they answered.
+/// Builds the version changes to propose. `current` is the cluster version, `target` the downgrade target, and
+/// `servers` each member's version, if it responded.
 fn requests(
     current: Option<Version>,
     target: Option<Version>,

@@ -1,4 +1,4 @@
-//! Admits requests within the memory limit. Deletes, revocations and compactions pass none of this.
+//! Admission control for the memory limit. Deletes, revocations and compactions never wait for admission.
 use crate::{
     Node, Runtime,
     budget::{Charge, Unread, credit::Credit},
@@ -11,10 +11,10 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// The memory of a waiting call beside its request: its stream, headers and future.
+/// The memory overhead of a waiting call in addition to its request: its stream, headers and future.
 const CALL_BYTES: u64 = 3 << 10;
 
-/// Memory that a request is about to use. Other requests cannot count on it until this is dropped.
+/// Memory reserved for a request. Released on drop.
 #[derive(Default)]
 pub struct Reserved<'a>(Option<(&'a AtomicU64, u64)>);
 
@@ -26,8 +26,8 @@ impl Drop for Reserved<'_> {
     }
 }
 
-/// The bytes of a write in flight, with a multiple of what it adds to the state for good: the writes in flight at all
-/// members are still applied after the state is full.
+/// The bytes charged for a write in flight: its size, plus a multiple of what it permanently adds to the state. The
+/// multiple covers the writes in flight on all members, which are still applied after the state is full.
 pub(crate) trait Weight {
     fn weight(&self, keyspace: &Keyspace) -> u64;
 }
@@ -60,8 +60,8 @@ impl Weight for detcd_proto::etcdserverpb::LeaseGrantRequest {
 }
 
 impl<R: Runtime> Node<R> {
-    /// Fails if a response of this cost would break the memory limit. `cost` gets the number of records that it may
-    /// sample, and is not called without a limit.
+    /// Reserves memory for a large response, or fails if that would exceed the memory limit. `cost` estimates the size,
+    /// sampling at most the given number of records; it is not called without a memory limit.
     pub(crate) fn reserve(
         &self,
         cost: impl FnOnce(&Keyspace, usize) -> u64,
@@ -74,7 +74,8 @@ impl<R: Runtime> Node<R> {
         }
         let all = self.inner.budgets.reserved.fetch_add(bytes, Relaxed) + bytes;
         let reserved = Reserved(Some((&self.inner.budgets.reserved, bytes)));
-        // A key can always be read, and deleted with its previous value.
+        // Always admit up to half of the unread budget, so that a single key can still be read, or deleted with
+        // `prev_kv`.
         if all > budget.unread / 2
             && self.memory_used().unwrap_or(view.heap().index) + all > budget.for_requests()
         {
@@ -83,12 +84,12 @@ impl<R: Runtime> Node<R> {
         Ok(reserved)
     }
 
-    /// Reserves memory for a request that is arriving or has to wait. Beyond their part of the limit, such requests get
-    /// what is unused.
+    /// Reserves memory for a request that is being received or has to wait. Beyond their share of the limit, such
+    /// requests are admitted only if memory is free.
     pub fn admit_arrival(&self, bytes: u64) -> Result<Reserved<'_>, ClientError> {
         let Some(budget) = self.config().memory else { return Ok(Reserved(None)) };
         let budgets = &self.inner.budgets;
-        // Large requests do not crowd out small ones.
+        // Count large and small requests separately, so that large requests cannot starve small requests.
         let arriving = &budgets.arriving[usize::from(bytes > 4 * CALL_BYTES)];
         let others = arriving.fetch_add(bytes, Relaxed);
         let reserved = Reserved(Some((arriving, bytes)));
@@ -100,7 +101,7 @@ impl<R: Runtime> Node<R> {
         Ok(reserved)
     }
 
-    /// Waits until a write may be proposed. `cost`: what it counts for the quota; a write without one never waits.
+    /// Waits until a write may be proposed. `cost` is its quota cost; a write of cost 0 never waits.
     pub(crate) async fn admit_write(
         &self,
         request: &impl Weight,
@@ -113,7 +114,8 @@ impl<R: Runtime> Node<R> {
         self.take(&self.inner.budgets.writes, weight, cost.unsigned_abs()).await
     }
 
-    /// Waits until a response of this size may be built. `bytes` is not called without a limit.
+    /// Waits until the unread budget has room for a response of `bytes()`. The closure is not called without a memory
+    /// limit.
     pub(crate) async fn admit_response(
         &self,
         bytes: impl FnOnce() -> u64,
@@ -135,7 +137,7 @@ impl<R: Runtime> Node<R> {
             return Ok(Some(charge));
         }
         let _waiting = self.admit_arrival(request_bytes + CALL_BYTES)?;
-        // The box keeps the futures of requests small.
+        // Boxed to keep the futures of requests small.
         let waited = Box::pin(self.inner.stopping.or_open(within(
             &self.inner.rt,
             self.config().request_timeout(),
@@ -153,7 +155,7 @@ impl<R: Runtime> Node<R> {
         error
     }
 
-    /// The memory that the kernel cannot reclaim, in bytes, if that is known: the process's, and its files on a tmpfs.
+    /// The bytes that the kernel cannot reclaim, if known: the process's memory plus the member's files on a tmpfs.
     pub fn memory_used(&self) -> Option<u64> {
         Some(self.inner.rt.memory_used()? + self.inner.budgets.files_in_memory.load(Relaxed))
     }

@@ -25,8 +25,8 @@ use pool::Pool;
 use renewals::Renewals;
 use std::sync::Arc;
 
-/// A removed member keeps running for this long, or for two election timeouts, unless the others know of the removal
-/// before: they may need its vote once more.
+/// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
+/// sooner. They may still need its vote.
 const EXPELLED_DELAY: Span = Span::secs(1);
 
 /// A cheap handle to a running member, on behalf of one caller. The methods in `front/` are the calls of etcd's API.
@@ -64,7 +64,7 @@ pub(crate) struct Inner<R: Runtime> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loads {
     pub inbox: usize,
-    /// The highest number of requests that ever waited for the core at once.
+    /// The high-water mark of requests waiting for the core.
     pub pending: usize,
     /// Messages in the longest inbox of a watch hub.
     pub hub_inbox: usize,
@@ -90,8 +90,8 @@ impl<R: Runtime> Node<R> {
         &self.inner.meters
     }
 
-    /// How long the write to the log that is under way has taken so far; zero if there is none. A write that waits
-    /// for space begins again every second.
+    /// The elapsed time of the WAL write in flight, or zero if there is none. A write that waits for disk space
+    /// restarts every second.
     pub fn log_write_time(&self) -> Span {
         match self.inner.meters.wal_begun_ns.get() {
             0 => Span::ZERO,
@@ -99,7 +99,7 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// Whether the log waits for space on its disk.
+    /// Whether a WAL write is waiting for disk space.
     pub fn is_disk_full(&self) -> bool {
         self.inner.meters.wal_full.get() > 0
     }
@@ -120,7 +120,7 @@ impl<R: Runtime> Node<R> {
         self.inner.watch_hubs.ask_for_sizes();
     }
 
-    /// The answer to the last [`Node::ask_for_sizes`], once it is complete.
+    /// The result of the last [`Node::request_sizes`], once the core and all watch hubs have reported.
     pub fn sizes(&self) -> Option<Sizes> {
         let mut sizes = self.inner.size_probe.sizes()?;
         sizes.extend(self.inner.watch_hubs.sizes()?);
@@ -135,37 +135,38 @@ impl<R: Runtime> Node<R> {
         self.inner.trusted.wait().await;
     }
 
-    /// Waits until this member has been removed from the cluster and the others know it or had time to learn of it. Stop it
-    /// then.
+    /// Waits until this member has been removed from the cluster, and its peers know that or had time to learn it. The
+    /// caller should then stop the member.
     pub async fn expelled(&self) {
         self.inner.expelled.wait().await;
         let delay = self.inner.config.election_timeout.times(2).max(EXPELLED_DELAY);
         let until = self.inner.rt.now() + delay;
         let others_had_time = async {
             self.inner.rt.sleep_until(until).await;
-            // A member that hears a leader is part of the cluster, whatever a single peer says.
+            // Keep running while there is a leader: this member is then still in the cluster, whatever a single peer
+            // claims.
             self.inner.latest_state.wait_for(|update| update.raft_status.leader.is_none()).await;
         };
         self.inner.released.or_open(others_had_time).await;
     }
 
-    /// Ends all watch streams behind the events published so far. Their clients continue at another member. For a server that
-    /// lets its connections end before it stops the member.
+    /// Closes all watch streams after the events published so far, so that their clients resume on another member. Lets
+    /// a server drain its connections before it stops the member.
     pub fn end_watches(&self) {
         self.inner.watch_hubs.stop();
     }
 
-    /// Refuses new requests, answers those that wait, transfers leadership if this member leads, and returns when the last
-    /// write is durable and `member/snap/db` has the state.
+    /// Rejects new requests, completes pending requests, transfers leadership if this member is the leader, and returns
+    /// when the last write is durable and `member/snap/db` has the state.
     ///
-    /// A request that gets no answer within the request timeout ends with an error that leaves its outcome open.
+    /// A request that does not complete within the request timeout fails with an error that leaves its outcome unknown.
     pub async fn stop(&self) {
         let (rt, pending) = (&self.inner.rt, &self.inner.pending);
         pending.close();
         let refuses_proposed = self.config().bugs.has(SeededBug::StopRefusesProposed);
         if !refuses_proposed {
             let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
-            // The other members answer a removed one no more.
+            // A removed member does not wait for its requests: its peers no longer respond to it.
             self.inner.expelled.or_open(pending.drained().or_open(timeout)).await;
         }
         self.inner.archiver.iter().for_each(|archiver| archiver.close());
@@ -192,7 +193,7 @@ impl<R: Runtime> Node<R> {
         } else if !others {
             rt.announce(Line::new("skipped leadership transfer for single voting member cluster"));
         } else if !self.inner.expelled.is_open() {
-            // The other members would ignore a removed member.
+            // A removed member skips the transfer, because its peers would ignore it.
             let order = Order::TransferLeadership { to: None };
             match self.inner.pending.ask_closed(|ticket| Input::Admin { ticket, order }).await {
                 Ok(_) => rt.announce(Line::new("leadership transfer finished")),
@@ -215,7 +216,7 @@ impl<R: Runtime> Node<R> {
         &self,
         request: pb::InternalRaftRequest,
     ) -> impl Future<Output = Outcome> + Send + '_ {
-        // Boxed before the future begins, which would else have room for several copies.
+        // Box the request outside the future, which would otherwise reserve space for several copies of it.
         let mut request = Box::new(request);
         async move {
             let (who, _) = self.principal().await?;
@@ -227,7 +228,8 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// Like [`Node::propose`], for requests of the member itself and for those that need no user.
+    /// Like [`Node::propose`], but attaches no user: for the member's own requests, and requests that need no
+    /// authentication.
     pub(crate) fn propose_internal(
         &self,
         request: pb::InternalRaftRequest,
@@ -243,7 +245,7 @@ impl<R: Runtime> Node<R> {
             self.inner.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
         drop(pending);
         let outcome = match outcome {
-            // The box keeps the futures of writes small.
+            // Boxed to keep the futures of writes small.
             Ok(Reply::Deferred(deferred)) => Box::pin(self.read_deferred(*deferred)).await,
             outcome => outcome,
         };
@@ -257,8 +259,7 @@ impl<R: Runtime> Node<R> {
         outcome
     }
 
-    /// Waits until [`Node::latest`] is linearizable: at least as new as every request that was answered before this
-    /// call.
+    /// Waits until [`Node::latest`] is linearizable: it reflects every request that completed before this call.
     pub(crate) async fn read_point(&self) -> Result<(), ClientError> {
         let (outcome, timing) = self.inner.pending.ask_timed(|ticket| Input::ReadPoint { ticket }).await;
         self.inner.rt.note_steps(&[(Step::Queue, timing.taken), (Step::Confirm, timing.answered.begun)]);
@@ -268,7 +269,7 @@ impl<R: Runtime> Node<R> {
         }
     }
 
-    /// The header of a response that is made from `update` without the core.
+    /// The header for a response that is served directly from `update`.
     pub(crate) fn header(&self, update: &StateUpdate) -> Option<pb::ResponseHeader> {
         Some(self.inner.config.header(update.view.keyspace.revision(), update.raft_status.term))
     }

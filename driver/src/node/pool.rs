@@ -1,7 +1,7 @@
-//! The worker pool: heavy work of requests, off the serving threads.
+//! The worker pool, which keeps expensive requests off the serving threads.
 //!
-//! A job waits for a slot on its caller's task, so a caller that leaves takes its job out of the queue. A running job is
-//! dropped on its worker at its next yield.
+//! A job waits for a slot in its caller's task, so cancelling the caller dequeues the job. A running job is dropped on
+//! its worker at its next yield.
 use crate::{Node, Runtime, sync::latch::Latch};
 use detcd_core::{ClientError, Limits, SeededBug};
 use std::{
@@ -14,9 +14,9 @@ use std::{
 
 pub struct Pool {
     long: Slots,
-    /// Brief jobs have their own slots, so that the get of a cold value does not wait for whole scans.
+    /// Brief jobs have separate slots, so that a get of an on-disk value does not wait for long scans.
     brief: Slots,
-    /// The number of coming reads that distrust the page cache.
+    /// How many more reads must check that values are in the page cache. Reset after each cache miss.
     pub wary_reads: AtomicUsize,
 }
 
@@ -30,10 +30,10 @@ impl Pool {
 /// How a job is queued.
 #[derive(Clone, Copy)]
 pub struct Job {
-    /// It is expected to take few slices.
+    /// Whether the job is expected to finish within a few time slices.
     pub is_brief: bool,
-    /// It belongs to a write that has taken effect or a response that has begun, so a full queue does not refuse it. The
-    /// limits on those requests bound the number of such jobs.
+    /// Whether the job bypasses the queue limit, because its write has taken effect or its response has begun. The
+    /// limits on such requests bound the number of these jobs.
     pub is_admitted: bool,
 }
 
@@ -42,9 +42,9 @@ pub struct Job {
 struct Slots(Arc<Mutex<Queue>>);
 
 struct Queue {
-    /// Zero whenever `waiting` is not empty.
+    /// The number of free slots. Zero whenever `waiters` is not empty.
     free: usize,
-    /// By order of arrival. A claim that is not listed holds a slot.
+    /// The queued claims, in FIFO order. A claim that is not listed holds a slot.
     waiting: BTreeMap<u64, Waker>,
     claims: u64,
 }
@@ -64,7 +64,7 @@ impl Slots {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// `None` if `waiting_max` claims wait already.
+    /// Takes a slot or joins the queue. Returns `None` if `waiting_max` claims are already queued.
     fn claim(&self, waiting_max: usize) -> Option<Claim> {
         let mut queue = self.lock();
         queue.claims += 1;
@@ -86,7 +86,8 @@ impl Claim {
         let Some(waker) = queue.waiting.get_mut(&self.number) else { return Poll::Ready(()) };
         let previous = std::mem::replace(waker, cx.waker().clone());
         drop(queue);
-        // A waker may own the last reference to its task, and the task a claim.
+        // Drop the waker outside the lock: it may own the last reference to a task with a claim, whose drop takes the
+        // lock.
         drop(previous);
         Poll::Pending
     }
@@ -149,7 +150,7 @@ impl<R: Runtime> Node<R> {
         });
         job_ended.wait().await;
         let done = output.lock().expect("nothing panics while it holds this lock").take();
-        // Only a runtime that shuts down drops a job whose caller waits.
+        // The output is missing only if the runtime dropped the job while shutting down.
         done.ok_or(ClientError::Timeout)
     }
 }

@@ -1,5 +1,5 @@
-//! Streams put their renewals into one table per member. `renewal_dispatch` takes them from the streams in turn, so a
-//! stream with one lease does not queue behind a stream with 100,000.
+//! The table of pending lease renewals of all keep-alive streams. `front::renewal_dispatch` drains the streams
+//! round-robin, so a stream with one lease does not queue behind a stream with 100,000.
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::LeaseKeepAliveResponse;
 use std::{
@@ -32,7 +32,7 @@ pub struct Stream {
     /// The sequence number of the first slot.
     first: u64,
     unsent: VecDeque<Renewal>,
-    /// No further request follows. The stream ends after its slots, with `error` if there is one.
+    /// The stream accepts no more requests. It ends after its outstanding responses, with `error` if that is set.
     pub is_closed: bool,
     error: Option<ClientError>,
     pub sender: Option<Waker>,
@@ -44,7 +44,7 @@ pub struct Slot {
     pub is_answered: bool,
 }
 
-/// Names a slot. Its stream may be gone.
+/// Identifies a pending renewal by stream and sequence number. The stream may have been removed since.
 #[derive(Clone, Copy)]
 pub struct Renewal {
     stream: u64,
@@ -77,11 +77,12 @@ impl Renewals {
         number
     }
 
-    /// False if the stream is gone.
+    /// Queues a renewal for each of `responses`, whose TTLs are filled in later. Returns false if the stream was
+    /// removed.
     pub fn push(&self, number: u64, responses: impl IntoIterator<Item = LeaseKeepAliveResponse>) -> bool {
         let mut table = self.lock();
         let Some(stream) = table.streams.get_mut(&number) else { return false };
-        // The receiver starts its timeout with the first slot.
+        // Wake the receiver for the first outstanding renewal, so that it starts its timeout.
         let receiver = stream.receiver.take_if(|_| stream.slots.is_empty());
         for response in responses {
             let sequence = stream.first + stream.slots.len() as u64;
@@ -113,7 +114,8 @@ impl Renewals {
         wake(stream.and_then(|stream| stream.sender));
     }
 
-    /// Takes up to `max` unsent renewals, one from each stream in turn. If fewer are there, the next renewal wakes `cx`.
+    /// Takes up to `max` unsent renewals, round-robin over the streams. If there are fewer, the next renewal wakes
+    /// `cx`.
     pub fn take(&self, cx: &Context<'_>, max: usize) -> Vec<Renewal> {
         let mut table = self.lock();
         let Table { streams, ready, cursor, dispatcher, .. } = &mut *table;
@@ -137,7 +139,7 @@ impl Renewals {
         self.lock().streams.contains_key(&renewal.stream)
     }
 
-    /// A TTL of 0 means that the lease does not exist.
+    /// Stores the result of a renewal. A TTL of 0 means that the lease does not exist.
     pub fn answer(&self, renewal: Renewal, ttl: i64) {
         let receiver = self.lock().streams.get_mut(&renewal.stream).and_then(|stream| {
             let slot = stream.slot(renewal)?;
@@ -158,7 +160,7 @@ impl Renewals {
         }
     }
 
-    /// Makes every unanswered renewal unsent again.
+    /// Queues every renewal that has no result yet to be sent again.
     pub fn retry_all(&self) {
         let Table { streams, ready, .. } = &mut *self.lock();
         for (&number, stream) in streams {

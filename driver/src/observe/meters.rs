@@ -1,4 +1,5 @@
-//! Counters and histograms of a member, for `/metrics`. No decision depends on them.
+//! A member's counters, gauges and histograms, for `/metrics`. The budgets and health checks also read a few of them,
+//! such as `wal_full`.
 use detcd_core::{
     ClientError, MemberId, Span,
     state::{Tally, tally::OPERATIONS},
@@ -12,10 +13,10 @@ use std::{
     },
 };
 
-/// Maximum number of peers with meters of their own for snapshots, in both directions together.
+/// Caps the cardinality of the snapshot metrics: the maximum number of (direction, peer) pairs.
 const SNAPSHOT_PEERS_MAX: usize = 1024;
 
-/// A counter. Where noted, a gauge.
+/// An atomic metric value: a counter, or a gauge where a field says so.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
@@ -24,7 +25,7 @@ impl Count {
         self.0.fetch_add(number, Ordering::Relaxed);
     }
 
-    /// The result must not be negative.
+    /// Decrements a gauge. It must not go below zero.
     pub fn sub(&self, number: u64) {
         self.0.fetch_sub(number, Ordering::Relaxed);
     }
@@ -50,7 +51,7 @@ pub struct LinkMeters {
     pub sent_failures: Count,
     /// Streams from the peer that broke.
     pub received_failures: Count,
-    /// How often the last open stream was lost.
+    /// How often the last open stream to the peer was lost.
     pub disconnected: Count,
     pub round_trip: Histogram,
 }
@@ -70,7 +71,7 @@ impl Default for LinkMeters {
     }
 }
 
-/// All values seen since the start: a time series that has appeared once stays, so that no scrape misses it.
+/// All label values seen since startup. A time series stays once it has appeared, so that no scrape misses it.
 #[derive(Debug)]
 pub struct SeenValues<T>(Mutex<BTreeSet<T>>);
 
@@ -85,7 +86,7 @@ impl<T: Ord + Clone> SeenValues<T> {
         self.0.lock().expect("nothing panics while it holds this lock").insert(what);
     }
 
-    /// All values ever seen, in order, and whether each is a current one.
+    /// All values ever seen, sorted, each with whether it is in `current`.
     pub fn beside(&self, now: impl IntoIterator<Item = T>) -> Vec<(T, bool)> {
         let now: BTreeSet<T> = now.into_iter().collect();
         let mut ever = self.0.lock().expect("nothing panics while it holds this lock");
@@ -99,7 +100,7 @@ impl<T: Ord + Clone> SeenValues<T> {
 pub struct Histogram {
     first: Span,
     bounds: usize,
-    /// One per bound, and one for longer durations. Made when they are needed: most histograms of a member stay empty.
+    /// One counter per bound, plus the overflow bucket. Allocated lazily, because most histograms stay empty.
     buckets: OnceLock<Vec<AtomicU64>>,
     nanos: AtomicU64,
 }
@@ -182,20 +183,20 @@ pub struct SnapshotMeters {
     pub durations: Histogram,
 }
 
-/// Everything that the driver counts. The core counts in [`Tally`].
+/// The driver's metrics. The core's counters are in [`Tally`].
 #[derive(Debug)]
 pub struct Meters {
     pub wal_fsync: Histogram,
     pub wal_write: Histogram,
     pub wal_bytes: Count,
-    /// The start of the write to the log that is under way, by the member's clock; 0 if there is none.
+    /// The monotonic start time of the WAL write in flight, or 0 if there is none.
     pub wal_begun_ns: Count,
-    /// 1 while a write to the log waits for space. A gauge.
+    /// 1 while a WAL write waits for disk space. A gauge.
     pub wal_full: Count,
-    /// The time from the first byte of an image to its rename.
+    /// The time to save a checkpoint's bbolt file, from its first byte to its rename.
     pub snap_db_save: Histogram,
     pub snap_db_fsync: Histogram,
-    /// From the first byte of the `.snap` file to its durable rename.
+    /// The time to save the `.snap` file, from its first byte to its durable rename.
     pub snap_save: Histogram,
     pub snap_marshalling: Histogram,
     pub snap_fsync: Histogram,
@@ -204,22 +205,23 @@ pub struct Meters {
     snapshots: Mutex<BTreeMap<(Direction, MemberId), Arc<SnapshotMeters>>>,
     /// 1 while the core's inputs are recorded. A gauge.
     pub recording: Count,
-    /// Recordings that ended before the member.
+    /// Recordings that failed while the member kept running.
     pub recordings_failed: Count,
     /// Bytes written to spill files.
     pub spilled_bytes: Count,
     /// Requests that did not fit into the memory limit.
     pub memory_refusals: Count,
     pub streams_cancelled: Count,
-    /// In bytes: the most that the state can need; what the state, the log and held messages take by the member's count.
+    /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
+    /// state, the log and held messages.
     pub memory_needed: Count,
     pub memory_counted: Count,
-    /// In bytes: the member's files, those plus the free space, and the capacity that the state needs.
+    /// Gauges in bytes. `disk_used` is the size of the member's files, `disk_capacity` adds the free space, and
+    /// `disk_needed` is the capacity that the state requires.
     pub disk_used: Count,
     pub disk_capacity: Count,
     pub disk_needed: Count,
     pub wal_durable_bytes: Count,
-    /// Changes to a new leader.
     pub leader_changes: Count,
     /// When this member heard of the leader, in nanoseconds since 1970. A gauge.
     pub leader_since: Count,
@@ -228,24 +230,24 @@ pub struct Meters {
     /// The alarms seen, by member and number of the alarm type.
     pub alarms: SeenValues<(MemberId, i32)>,
     pub cluster_versions: SeenValues<String>,
-    /// Proposals that wait for their answer. A gauge.
+    /// Proposals that are waiting for their result. A gauge.
     pub proposals_pending: Count,
     pub proposals_failed: Count,
     pub reads_failed: Count,
     pub reads_slow: Count,
-    /// Ranges that were answered without the core; [`Tally`] counts the others.
+    /// Ranges served from a view. [`Tally`] counts the ranges that the core applies.
     pub ranges: Count,
     /// Read-only transactions with more than one range.
     pub txns: Count,
-    /// The time of reading, without the wait for a read index.
+    /// The time to evaluate a range, excluding the wait for ReadIndex.
     pub range: ByOutcome,
-    /// The whole time of a request.
+    /// The total latency of a Range request.
     pub range_requests: ByOutcome,
     pub read_only_txns: ByOutcome,
-    /// By position in [`OPERATIONS`]: the duration of a turn, divided among the entries that it applied.
+    /// Apply time per entry, indexed like [`OPERATIONS`]: a turn's duration divided by the entries that it applied.
     pub apply: Vec<ByOutcome>,
     pub applies_slow: Count,
-    /// By position in [`OPERATIONS`]: from the proposal to the answer.
+    /// Latency from proposal to response, indexed like [`OPERATIONS`].
     pub requests: Vec<ByOutcome>,
     pub leases_renewed: Count,
     /// The end of the last compaction, in nanoseconds since 1970; 0 if there was none since the start.
@@ -255,15 +257,15 @@ pub struct Meters {
     promotions_refused: Mutex<BTreeMap<String, u64>>,
     pub hash_kv: Histogram,
     pub hash: Histogram,
-    /// Snapshots sent to clients.
+    /// The time to stream a snapshot to a client.
     pub snapshot: Histogram,
     pub health_good: Count,
     pub health_bad: Count,
-    /// The next three are gauges.
+    /// Open watch streams. A gauge, like `watchers` and `watchers_slow`.
     pub watch_streams: Count,
     pub watchers: Count,
     pub watchers_slow: Count,
-    /// Events that wait for their clients. A gauge.
+    /// Watch events queued for clients. A gauge.
     pub events_pending: Count,
     pub events: Count,
 }
@@ -333,14 +335,14 @@ impl Default for Meters {
 }
 
 impl Meters {
-    /// A turn took this long and applied the difference of the two tallies. Returns the time for each entry if it is longer than
-    /// `slow_after`.
+    /// Records the entries applied between `before` and `after`, in a turn of duration `took`. Returns the time per
+    /// entry if it exceeds `slow_after`.
     pub fn applied(&self, before: &Tally, after: &Tally, took: Span, slow_after: Span) -> Option<Span> {
         let counts = |tally: &Tally| tally.applied.iter().flatten().sum::<u64>();
         let entries = counts(after).saturating_sub(counts(before));
         let share = took.0.checked_div(entries).map(Span)?;
         for ((meter, before), after) in self.apply.iter().zip(&before.applied).zip(&after.applied) {
-            // A batch has few kinds of requests.
+            // Skip unchanged operations: a batch has only a few kinds of requests.
             if before == after {
                 continue;
             }
@@ -367,7 +369,7 @@ impl Meters {
             inflight: Count::default(),
             durations: Histogram::new(Span::millis(100), 10),
         };
-        // A stranger can announce snapshots in the names of members that do not exist.
+        // Bound the map: any host can announce snapshots under made-up member IDs. The overflow is counted as member 0.
         let is_counted = all.len() < SNAPSHOT_PEERS_MAX || all.contains_key(&(direction, peer));
         let peer = if is_counted { peer } else { MemberId(0) };
         all.entry((direction, peer)).or_insert_with(|| Arc::new(fresh())).clone()
@@ -404,8 +406,8 @@ impl Meters {
         Pending(&self.proposals_pending)
     }
 
-    /// Counts the answer to a proposal. `operation`: its position in [`OPERATIONS`]. A proposal that was applied has
-    /// not failed, even if the client gets an error.
+    /// Records the outcome of a proposal. `operation` indexes [`OPERATIONS`]. An applied proposal does not count as
+    /// failed, even if the client gets an error.
     pub fn answered(&self, operation: Option<usize>, outcome: Result<(), &ClientError>, took: Span) {
         let has_failed = outcome.is_err_and(|error| {
             is_timeout(error) || matches!(error, ClientError::ProposalDropped | ClientError::Stopped)
@@ -427,7 +429,7 @@ impl Meters {
     }
 }
 
-/// The reason of a failed promotion, in the words of etcd's metric.
+/// The reason label of a failed promotion, as in etcd's metric.
 fn words(error: &ClientError) -> String {
     match error {
         ClientError::MemberNotFound => "membership: ID not found".to_string(),

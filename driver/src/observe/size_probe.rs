@@ -1,4 +1,4 @@
-//! Lets a check for leaks read the sizes of collections that only one of the member's loops may touch.
+//! Lets a leak check read the sizes of collections that are owned by the event loop or a watch hub.
 use detcd_core::saved::Sizes;
 use std::sync::{
     Arc, Mutex, MutexGuard,
@@ -15,13 +15,13 @@ struct Shared {
 }
 
 impl SizeProbe {
-    /// Asks the loop to measure after its next turn, and drops an earlier answer.
+    /// Requests a measurement after the owning loop's next turn, and discards the previous result.
     pub fn ask(&self) {
         *self.lock() = None;
         self.0.is_asked.store(true, Ordering::Relaxed);
     }
 
-    /// The loop calls this after every turn. It costs one load unless sizes were asked for.
+    /// Called by the owning loop after every turn. Costs one atomic load unless a measurement was requested.
     pub fn answer(&self, measure: impl FnOnce() -> Sizes) {
         if self.0.is_asked.load(Ordering::Relaxed) {
             self.0.is_asked.store(false, Ordering::Relaxed);

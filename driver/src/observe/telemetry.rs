@@ -1,4 +1,4 @@
-//! Logs the notes of the core and counts some of them.
+//! Logs the core's `Note` events, and updates the metrics that derive from them.
 use crate::{Level, Runtime, observe::meters::Meters};
 use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER};
 
@@ -16,13 +16,13 @@ pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     rt.log(level(note), note.line());
 }
 
-/// Logs a new leader in the words of etcd's Raft library, which scripts wait for.
+/// Logs a new leader with the exact message of etcd's Raft library, because scripts wait for it.
 pub fn announce_leader<R: Runtime>(rt: &R, me: MemberId, leader: MemberId, term: u64) {
     rt.announce(Line::formatted(format_args!("raft.node: {me} elected leader {leader} at term {term}")));
 }
 
-/// Logs a change of the cluster version in etcd's words, which scripts wait for. `view` is the state before the
-/// change.
+/// Logs a cluster version change with etcd's exact messages, because scripts wait for them. `view` is the state before
+/// the change.
 pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
     match &view.cluster_version {
         Some(from) => {
@@ -36,24 +36,25 @@ pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
     }
 }
 
-/// Logs a slow apply in etcd's words.
+/// Logs a slow apply with etcd's message.
 pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
     let line = Line::new("apply request took too long");
     rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
 }
 
-/// The work of a turn, to explain a late heartbeat after it.
+/// Statistics of the previous turn, used to explain a late heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LastTurn {
     pub took: Span,
     pub inputs: usize,
-    /// The entries that it finished applying.
+    /// The number of entries that the turn finished applying.
     pub entries: u64,
     pub is_mid_entry: bool,
     pub pace: Pace,
 }
 
-/// etcd's message, which alerts match, and the cause. The WAL has a dedicated thread, so its disk is never the cause.
+/// The late-heartbeat warning: etcd's message, which alerts match on, plus the real cause. The WAL has a dedicated
+/// thread, so a slow disk is never the cause.
 pub fn late_heartbeat(interval: Span, late: Span, last_turn: &LastTurn) -> Line {
     let line = Line::new(
         "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",

@@ -1,4 +1,4 @@
-//! Turns arrivals from peers into inputs for the core.
+//! Converts peers' Raft messages and link events into inputs for the core.
 use crate::{
     Arrival, Net, Runtime,
     peer::incarnations::Incarnations,

@@ -1,7 +1,7 @@
-//! Compares two members whose revisions differ: one of them lags, or it has lost changes.
+//! Compares two members whose revisions differ, to tell lag from data loss.
 //!
-//! A member that has applied every committed entry has every revision that another member had before. If not, it has
-//! lost some.
+//! A member that has applied every committed entry must have every revision that another member reported earlier.
+//! Otherwise it has lost data.
 use super::{may_be_bare, measure};
 use crate::{Net, Node, PeerAnswer, PeerCall, Runtime};
 use detcd_core::{
@@ -10,7 +10,7 @@ use detcd_core::{
 };
 use detcd_proto::etcdserverpb::HashKvResponse;
 
-/// The peer has not reached the newest revision of `update`. `is_settled`: although it has applied every committed
+/// Classifies a peer that lacks the newest revision of `update`. `is_caught_up`: the peer has applied every committed
 /// entry.
 pub async fn behind<R: Runtime>(
     node: &Node<R>,
@@ -28,12 +28,12 @@ pub async fn behind<R: Runtime>(
     }
     match node.hash_of(update, revision).await {
         Ok(ours) => measure(node, &ours, &theirs, may_be_bare(node, update, revision).await),
-        // Compacted here, so there is nothing to compare with.
+        // This member has compacted the peer's revision, so it has no hash to compare.
         Err(_) => PeerState::Silence,
     }
 }
 
-/// The peer has compacted revisions that this member has.
+/// Classifies a peer that has already compacted the revision that this member wants to compare.
 pub async fn ahead<R: Runtime>(node: &Node<R>, peer: MemberId) -> PeerState {
     let Some((revision, theirs)) = newest(node, peer).await else { return PeerState::Silence };
     if node.read_point().await.is_err() {
@@ -41,14 +41,14 @@ pub async fn ahead<R: Runtime>(node: &Node<R>, peer: MemberId) -> PeerState {
     }
     let update = node.latest();
     if update.view.keyspace.revision() >= revision {
-        // This member only lagged. The next check compares.
+        // This member was only lagging. The next check will compare the hashes.
         PeerState::Silence
     } else {
         with_more(&update, revision, &theirs)
     }
 }
 
-/// The state of a peer with revisions that this member lacks, although it has applied every committed entry.
+/// Classifies a peer with revisions that this member lacks even after applying every committed entry.
 fn with_more(update: &StateUpdate, revision: i64, theirs: &HashKvResponse) -> PeerState {
     match holds_nothing(update.view.keyspace.revision(), true, revision, update.raft_status.applied) {
         true => PeerState::All,
@@ -56,8 +56,8 @@ fn with_more(update: &StateUpdate, revision: i64, theirs: &HashKvResponse) -> Pe
     }
 }
 
-/// The peer's state if it has a revision or a compaction that this member lacks, although it has applied every committed
-/// entry.
+/// Classifies a peer with a revision or compaction that this member still lacks after a ReadIndex round. `None` if the
+/// peer is not ahead.
 pub async fn exceeding<R: Runtime>(node: &Node<R>, theirs: &HashKvResponse) -> Option<PeerState> {
     let revision = theirs.header.map_or(0, |header| header.revision);
     let is_less = || {
@@ -68,7 +68,7 @@ pub async fn exceeding<R: Runtime>(node: &Node<R>, theirs: &HashKvResponse) -> O
     exceeds.then(|| with_more(&node.latest(), revision, theirs))
 }
 
-/// The peer's newest revision, and the hash of its keyspace there.
+/// Fetches the peer's newest revision and its keyspace hash at that revision.
 async fn newest<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
     let answer = node.inner.rt.net().call(peer, PeerCall::HashKv { revision: 0 }).await;
     let Ok(PeerAnswer::HashKv(theirs)) = answer else { return None };

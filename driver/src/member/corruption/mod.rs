@@ -1,8 +1,8 @@
-//! Corruption checks: this member compares hashes of its keyspace with those of its peers, at start and while it
-//! leads. The core decides which member differs.
+//! Corruption checks: this member compares keyspace hashes with its peers, at startup and while it is the leader. The
+//! core decides which member has diverged.
 //!
-//! A compaction check costs one request per peer, because every member hashes what a compaction covers. A full check
-//! costs every member a walk through its keyspace, so full checks take at most 1 % of the time.
+//! A compaction check costs one request per peer, because every member hashes while it compacts. A full check makes
+//! every member scan its keyspace, so full checks are limited to 1 % of the time.
 mod lagging;
 
 use crate::{CallFailed, Fault, Level, Net, Node, PeerAnswer, PeerCall, Runtime};
@@ -74,7 +74,7 @@ async fn check_while_leading<R: Runtime>(node: &Node<R>) {
     }
 }
 
-/// An error means that this member must not serve.
+/// Runs the initial corruption check. On an error, this member must not serve clients.
 async fn at_start<R: Runtime>(node: &Node<R>) -> Result<(), Fault> {
     let (rt, name) = (&node.inner.rt, &node.config().me.name);
     rt.log(Level::Info, Line::new("starting initial corruption check"));
@@ -98,13 +98,13 @@ async fn at_start<R: Runtime>(node: &Node<R>) -> Result<(), Fault> {
             );
             Ok(())
         }
-        // This member may be right. The leader repeats the check.
+        // This member's data may be the correct copy, so let it serve. The leader repeats the check.
         Finding::Unsure => {
             let line = "found data inconsistency with a peer, and not all members answered";
             rt.log(Level::Warn, Line::new(line));
             Ok(())
         }
-        // The leader finds the same and raises the alarm.
+        // Only peers have diverged. The leader's check will find them and raise the alarm.
         Finding::Differ(members) if !members.contains(&me) => {
             let line = Line::new("found data inconsistency of peers").with("members", list(&members));
             rt.log(Level::Warn, line);
@@ -128,7 +128,8 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified: &mut i64) {
     for hash in hashes.iter().rev().filter(|hash| hash.hash_revision > *verified) {
         checked += 1;
         let keyspace = &update.view.keyspace;
-        // For an older compaction, the keyspace no longer shows whether any key had a value.
+        // For an older compaction, it is no longer known whether the keyspace was empty, so assume that it may have
+        // been.
         let is_bare = hash.hash_revision < keyspace.compact_revision()
             || may_be_bare(node, &update, hash.hash_revision).await;
         let ours = HashKvResponse {
@@ -171,7 +172,7 @@ async fn compare_all<R: Runtime>(node: &Node<R>) {
     rt.log(Level::Info, Line::new("finished peer corruption check"));
 }
 
-/// Compares the whole keyspace of `update`.
+/// Compares the hash of the whole keyspace of `update` with every peer.
 async fn compare<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Result<Finding, ClientError> {
     let peers = peers(node, update);
     if peers.is_empty() {
@@ -190,7 +191,7 @@ async fn compare<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Result<Fin
         let state = match state {
             Ok(state) => state,
             Err(CallFailed::RevisionLost) => lagging::behind(node, update, peer, true).await,
-            // The peer lags, or it has lost a change and will never get there.
+            // The peer is lagging, or it has lost a change and will never reach this revision.
             Err(CallFailed::FutureRevision) => lagging::behind(node, update, peer, false).await,
             Err(CallFailed::Compacted) => lagging::ahead(node, peer).await,
             Err(_) => PeerState::Silence,
@@ -200,13 +201,15 @@ async fn compare<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Result<Fin
     Ok(find_corrupt(node.config().me.id, &states))
 }
 
-/// Whether perhaps no key had a value at this revision. For a past one that walks the keys, so it runs on the worker pool.
+/// Whether the keyspace may have had no live keys at `revision`. Runs on the worker pool, because a past revision needs
+/// a key scan.
 async fn may_be_bare<R: Runtime>(node: &Node<R>, update: &StateUpdate, revision: i64) -> bool {
     let keyspace = update.view.keyspace.clone();
     node.offload(async move { keyspace.is_bare_at(revision) }).await.unwrap_or(true)
 }
 
-/// Compares the peer's hash with ours at the same revision. `is_bare`: perhaps no key had a value there.
+/// Fetches the peer's hash and compares it with `ours`. `may_be_empty`: the keyspace may have had no live keys at that
+/// revision.
 async fn state<R: Runtime>(
     node: &Node<R>,
     peer: MemberId,
@@ -237,7 +240,8 @@ fn measure<R: Runtime>(
     } else if ours.hash == theirs.hash {
         PeerState::Same
     } else if is_bare {
-        // One of the two members may have compacted there, and the other not yet: see `Keyspace::is_bare_at`.
+        // Hashes of an empty keyspace differ if only one member has applied the compaction at that revision: see
+        // `Keyspace::is_bare_at`.
         PeerState::Silence
     } else {
         PeerState::Other(theirs.hash)
@@ -246,7 +250,7 @@ fn measure<R: Runtime>(
 
 fn peers<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Vec<MemberId> {
     let me = node.config().me.id;
-    // A member with another history is not corrupt, and may have the only copy of the old data.
+    // Skip peers with an incarnation conflict: they are not corrupt, and may have the only copy of the old data.
     let is_compared = |id: &MemberId| *id != me && !node.inner.incarnations.has_conflict(*id);
     update.view.members.iter().map(|member| member.id).filter(is_compared).collect()
 }

@@ -1,7 +1,7 @@
-//! The newest applied entries of this member, in a ring of bounded size, each with the time at which it arrived.
+//! A bounded ring buffer of this member's newest applied entries, each with the time at which it was appended.
 //!
-//! An entry reaches the leader and most followers before its client is answered. A follower may apply it much later: after
-//! the next election, if the leader dies. So the time of arrival is what a restore to a time needs.
+//! An entry reaches the leader and most followers before its client gets a response. A follower may apply it much
+//! later: after the next election, if the leader crashes. So point-in-time restore uses the append time.
 use super::{ArchiveSettings, ArchiveStatus};
 use crate::{Runtime, sync::mailbox::Mailbox};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-/// The memory of an entry besides its data: its slot, the slot's share of the ring's spare room, and the allocator's.
+/// The memory overhead of an entry: its slot, its share of the ring's spare capacity, and allocator overhead.
 const ENTRY_BYTES: u64 = 240;
 const _: () = assert!(2 * size_of::<Slot>() as u64 + 16 <= ENTRY_BYTES);
 
@@ -31,14 +31,14 @@ struct Shared {
 #[derive(Default)]
 struct Ring {
     slots: VecDeque<Slot>,
-    /// The index of the last applied entry, which is that of the last slot if there is one.
+    /// The index of the last applied entry. It is in the last slot, unless the ring is empty.
     applied: u64,
-    /// The cost of all entries so far.
+    /// The cumulative size of all entries ever pushed, including overhead.
     cost: u64,
     is_uploader: bool,
-    /// The last entry that is in the chain that this member writes.
+    /// The index of the last entry uploaded to this member's current chain. `None` if it writes no chain.
     confirmed: Option<u64>,
-    /// The last such entry that can be restored.
+    /// The index of the last uploaded entry that is restorable, because its chain has a full copy.
     archived: u64,
     behind_since: Option<Moment>,
 }
@@ -51,18 +51,18 @@ struct Slot {
     cost_before: u64,
 }
 
-/// The state of the entries behind an index.
+/// Whether the entries after a given index are ready for upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
     Nothing,
-    /// They make a file at this moment.
+    /// Entries are pending, and their upload is due at this time.
     Due(Moment),
-    /// The ring has dropped the first of them, or a snapshot has skipped it.
+    /// The next entry was evicted from the ring, or skipped by a snapshot.
     Lost,
 }
 
 impl Ring {
-    /// The place of the slot behind this index; the number of slots for the last applied one.
+    /// The ring position of the entry after `index`. Equals `slots.len()` if `index` is the last applied entry.
     fn place_after(&self, index: u64) -> Option<usize> {
         self.slots.len().checked_sub(usize::try_from(self.applied.checked_sub(index)?).ok()?)
     }
@@ -90,7 +90,7 @@ impl Ring {
         self.cost += cost;
     }
 
-    /// The member has this revision after the entry at `index`.
+    /// Records the revision after the entry at `index`. Clears the ring if the state has jumped to `index`.
     fn reach(&mut self, index: u64, revision: i64) {
         if index != self.applied {
             self.slots.clear();
@@ -121,7 +121,7 @@ impl Feed {
         }
     }
 
-    /// Returns when something may have changed for the uploader, or at `deadline`.
+    /// Waits until the uploader may have work, or until `deadline`.
     pub async fn wait(&self, rt: &impl Runtime, deadline: Option<Moment>) {
         self.0.wake.recv_until(rt, deadline, &mut Vec::new(), 1).await;
     }
@@ -136,7 +136,8 @@ impl Feed {
         }
     }
 
-    /// The entries of the next file, and the revision after them. None if there are none, or they are lost.
+    /// The entries for the next archive file, and the revision after them. `None` if no entry follows `after`, or the
+    /// next entry was evicted.
     pub fn take(&self, after: u64) -> Option<(Vec<Timed>, i64)> {
         let (mut entries, mut begun, end) = (Vec::new(), None, self.ring().applied);
         loop {
@@ -156,19 +157,19 @@ impl Feed {
         }
     }
 
-    /// The link at an applied entry, as far as the ring shows it.
+    /// The digest of the log's history up to the applied entry `index`, computed from the entries still in the ring.
     pub fn link_at(&self, index: u64) -> Link {
         let ring = self.ring();
         let upto = ring.slots.range(..ring.place_after(index).unwrap_or(0));
         Link::default().after(upto.map(|slot| &slot.timed.entry))
     }
 
-    /// The limits under which the entries from `first` on have added learners.
+    /// The limits on the number of learners that applied to the entries from index `first` on.
     pub fn learner_limits(&self, first: u64) -> Vec<LearnerLimit> {
         self.0.learner_limits.iter().copied().filter(|limit| limit.upto >= first).collect()
     }
 
-    /// Notes that a chain has the entries up to `index`. They can be restored once it has a full copy.
+    /// Records that the entries up to `index` are uploaded. They are restorable once their chain has a full copy.
     pub fn confirm(&self, index: u64, has_copy: bool) {
         let mut ring = self.ring();
         ring.confirmed = Some(index);
@@ -180,31 +181,31 @@ impl Feed {
         }
     }
 
-    /// Notes that this member writes no chain.
+    /// Records that this member has stopped uploading to its chain.
     pub fn release(&self) {
         self.ring().confirmed = None;
     }
 }
 
 impl Shared {
-    /// A file must be on its way long before the ring is full.
+    /// The pending bytes that trigger an upload. Capped, so that the upload starts long before the ring is full.
     fn file_bytes(&self) -> u64 {
         self.settings.file_bytes.min(self.settings.buffer_bytes / 4)
     }
 
-    /// A backlog goes in larger files, because each request has a latency of its own.
+    /// The file size for a backlog. It is larger, to amortize the latency of each request.
     fn backlog_file_bytes(&self) -> u64 {
         self.settings.file_bytes.saturating_mul(4).min(self.settings.buffer_bytes / 4)
     }
 }
 
-/// The main loop's end of the feed.
+/// The producer side of the archive feed, owned by the event loop.
 pub struct Feeder {
     feed: Feed,
     me: MemberId,
-    /// When the log grew to these ends, which are not applied yet.
+    /// For each append that is not applied yet: its last entry and its wall-clock time.
     arrivals: VecDeque<Arrival>,
-    /// Term and index of the log's last entry now, and at the start.
+    /// The term and index of the log's last entry.
     last: (u64, u64),
     last_at_start: (u64, u64),
     started_ms: u64,
@@ -216,7 +217,7 @@ struct Arrival {
     time: u64,
 }
 
-/// Milliseconds since 1970. They are rounded up, so that a restore to a time has nothing from after it.
+/// Unix time in milliseconds. Rounded up, so that a point-in-time restore includes nothing from after its target.
 pub fn wall_ms(rt: &impl Runtime) -> u64 {
     rt.wall_nanos().div_ceil(1_000_000)
 }
@@ -227,7 +228,7 @@ fn last_entry(replica: &Replica) -> (u64, u64) {
 }
 
 impl Feeder {
-    /// Begins the feed with the entries that the member has read from its log.
+    /// Creates the feed, and fills it with the entries replayed from the WAL.
     pub fn new(rt: &impl Runtime, replica: &mut Replica, settings: ArchiveSettings) -> Feeder {
         let (mut entries, learner_limits) = replica.begin_feed();
         if replica.config().bugs.has(SeededBug::FeedEmptyAfterRestart) {
@@ -245,12 +246,12 @@ impl Feeder {
         self.feed.clone()
     }
 
-    /// Notes the time if the log has got entries in this turn.
+    /// Records the wall-clock time if this turn appended entries to the log.
     pub fn after_turn(&mut self, rt: &impl Runtime, replica: &Replica) {
         let (term, index) = last_entry(replica);
         if (term, index) != self.last {
             self.last = (term, index);
-            // A new leader has replaced the ends that lie behind this one.
+            // Forget the appends that a new leader has overwritten.
             while self.arrivals.back().is_some_and(|before| before.index >= index || before.term > term) {
                 self.arrivals.pop_back();
             }
@@ -258,12 +259,13 @@ impl Feeder {
         }
     }
 
-    /// Call it before the update is shown to others.
+    /// Adds the update's entries to the feed. Call it before other tasks can see the update.
     pub fn publish(&mut self, rt: &impl Runtime, update: &StateUpdate, now: Moment) {
         self.add(rt, &update.entries, update, now);
     }
 
-    /// A log that ended at a later entry of the same term had this entry. Otherwise only the present is sure.
+    /// Stamps an entry with the time of the first append that reached its index in its term. Without such an append,
+    /// only the current time is a safe upper bound.
     fn timed(&mut self, rt: &impl Runtime, entry: &Entry) -> Timed {
         let Entry { term, index, .. } = *entry;
         while self.arrivals.front().is_some_and(|first| first.index < index || first.term < term) {
@@ -304,7 +306,7 @@ impl Feeder {
         let wakes = has_changed || (has_grown && ring.confirmed.is_some_and(is_news));
         drop(ring);
         if wakes {
-            // A full mailbox already has the wake-up.
+            // If the mailbox is full, a wake-up is already pending.
             feed.0.wake.push(()).ok();
         }
     }

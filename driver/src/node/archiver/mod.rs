@@ -1,7 +1,8 @@
-//! Uploads the committed entries and full copies of this member to an archive.
+//! Uploads this member's committed entries and full copies of its state to an archive.
 //!
-//! `feed` keeps the newest entries on every member. `uploader` takes them from there on a thread of its own, while this
-//! member leads. The main loop never waits for it: a store that is slow may cost history, never service.
+//! `feed` buffers the newest entries on every member. On the leader, `uploader` uploads them from a dedicated thread.
+//! The event loop never waits for it: a slow object store may leave a gap in the archive, but never affects
+//! availability.
 mod feed;
 mod uploader;
 
@@ -16,7 +17,7 @@ pub struct ArchiveMeters {
     pub uploaded_bytes: Count,
     /// Uploads, listings and removals that failed.
     pub failures: Count,
-    /// Chains that this member began although the cluster had one.
+    /// How often this member started a new chain because it could not continue the existing chain.
     pub gaps: Count,
     /// The time of the newest full copy that this member has made or found, in milliseconds since 1970. A gauge.
     pub last_copy_ms: Count,
@@ -24,21 +25,21 @@ pub struct ArchiveMeters {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveStatus {
-    /// Uploading is this member's job.
+    /// Whether this member is responsible for uploading.
     pub is_uploader: bool,
-    /// How long the oldest applied entry that cannot be restored has waited. Zero on other members.
+    /// Age of the oldest applied entry that is not archived yet. Zero unless this member is the uploader.
     pub lag: Span,
-    /// The last entry that this member knows to be in the archive.
+    /// The index of the last entry that this member knows to be archived.
     pub archived: u64,
     pub buffer_bytes: u64,
 }
 
-/// The part of a member that archives.
+/// The archiving state shared by a member and its uploader.
 pub(crate) struct Archiver {
     pub archiving: Archiving,
     pub feed: Feed,
     pub meters: ArchiveMeters,
-    /// Opens when the member begins to stop, and when the uploader has ended.
+    /// `closing` opens when the member begins to stop, `closed` when the uploader has exited.
     closing: Latch,
     closed: Latch,
 }
@@ -49,7 +50,7 @@ impl Archiver {
         Archiver { archiving, feed, meters: ArchiveMeters::default(), closing, closed }
     }
 
-    /// Tells the uploader to upload what is left, and to end.
+    /// Tells the uploader to flush the remaining entries and exit.
     pub fn close(&self) {
         self.closing.open();
     }
@@ -70,7 +71,7 @@ pub(crate) fn start<R: Runtime>(node: &Node<R>) {
 }
 
 impl<R: Runtime> Node<R> {
-    /// None if this member does not archive.
+    /// The archiver's status and metrics. `None` if archiving is disabled.
     pub fn archive(&self) -> Option<(ArchiveStatus, &ArchiveMeters)> {
         let archiver = self.inner.archiver.as_ref()?;
         Some((archiver.feed.status(self.inner.rt.now()), &archiver.meters))

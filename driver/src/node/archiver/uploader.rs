@@ -1,6 +1,8 @@
-//! Writes a chain: entry files, full copies and removals, one request at a time.
+//! Writes a chain of the archive: uploads entry files and full copies, and deletes expired objects, one request at a
+//! time.
 //!
-//! The store has no lock. Two members that upload at once write the same entries, and a reader skips what it has.
+//! The object store has no lock. Two members that upload concurrently write the same entries, and readers skip
+//! duplicates.
 use super::{
     ArchiveSettings, Archiver,
     feed::{Waiting, wall_ms},
@@ -15,11 +17,11 @@ use detcd_core::{Input, Line, Moment, Rng, SeededBug, Span, StateUpdate};
 use detcd_proto::{Message as _, etcdserverpb::AlarmType};
 use std::{collections::VecDeque, fmt::Display, sync::Arc};
 
-/// A full copy is given up after this many failed requests in a row: its view keeps old revisions in memory.
+/// A full copy is abandoned after this many consecutive failed requests, because its view pins old revisions in memory.
 const COPY_ATTEMPTS: u32 = 6;
-/// Intervals before a full copy that was given up is tried again.
+/// The backoff before an abandoned full copy is retried, in upload intervals.
 const COPY_PAUSE_INTERVALS: u64 = 12;
-/// An archive that is further ahead of the wall clock is worth a warning.
+/// A warning is logged if the archive's last timestamp is ahead of the wall clock by more than this.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 struct Uploader<'a, R: Runtime> {
@@ -28,33 +30,33 @@ struct Uploader<'a, R: Runtime> {
     store: &'a dyn Store,
     settings: ArchiveSettings,
     rng: Rng,
-    /// Requests that have failed since the last upload.
+    /// The number of failed requests since the last successful upload.
     failures: u32,
-    /// This member has begun a chain since its start.
+    /// Whether this member has started a new chain since startup.
     has_begun: bool,
     /// No full copy is added to a chain before this moment.
     copy_allowed: Moment,
 }
 
-/// The chain that this member writes.
+/// The upload state of the chain that this member is writing.
 struct Session {
     chain: ChainName,
-    /// The last entry that the store has confirmed, and the link at it.
+    /// The index of the last entry that the object store has acknowledged. `link` is the history digest at that entry.
     confirmed: u64,
     link: Link,
-    /// No further entry gets an earlier time.
+    /// The lower bound for the timestamps of later entries, which keeps them monotonic.
     floor: u64,
     has_copy: bool,
-    /// The cluster had a chain before, which this one does not continue.
+    /// Whether the cluster has an earlier chain that this chain does not continue.
     follows_gap: bool,
     bytes_since_copy: u64,
-    /// When the next full copy is due by the age of the last one.
+    /// When the last full copy becomes old enough that the next is due.
     copy_due: Moment,
     copy: Option<Packing>,
     expired: VecDeque<String>,
 }
 
-/// The session cannot go on.
+/// The upload session cannot continue, and the uploader must reconnect.
 struct Ended;
 
 pub async fn run<R: Runtime>(node: &Node<R>, archiver: &Archiver, seed: u64) {
@@ -91,7 +93,7 @@ impl<R: Runtime> Uploader<'_, R> {
         self.archiver.closing.or_open(self.archiver.feed.wait(self.rt(), deadline)).await;
     }
 
-    /// Waits longer after each failure, and at most an interval.
+    /// Exponential backoff, capped at the upload interval.
     async fn pause(&self) {
         let span = Span(self.settings.interval.0 >> 6_u32.saturating_sub(self.failures));
         self.archiver.closing.or_open(self.rt().sleep_until(self.rt().now() + span)).await;
@@ -111,7 +113,7 @@ impl<R: Runtime> Uploader<'_, R> {
         Ended
     }
 
-    /// A state with every entry that was committed before the call. A member that is cut off has none.
+    /// A linearizable state: it has every entry committed before the call. Fails on a partitioned member.
     async fn current_state(&self) -> Result<Arc<StateUpdate>, Ended> {
         match self.node.inner.pending.ask(|ticket| Input::ReadPoint { ticket }).await {
             Ok(_) => Ok(self.node.latest()),
@@ -122,12 +124,12 @@ impl<R: Runtime> Uploader<'_, R> {
         }
     }
 
-    /// Waits for an interval, or until this member gains or loses the job.
+    /// Waits for one upload interval, or until this member gains or loses the uploader role.
     async fn rest(&self) {
         self.wait(Some(self.rt().now() + self.settings.interval)).await;
     }
 
-    /// Continues a chain if this member can prove that it is of its history, and else begins one.
+    /// Continues an existing chain if it provably matches this member's history. Otherwise starts a new chain.
     async fn connect(&mut self) -> Result<Session, Ended> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
         let survey = takeover::survey(self.store, config.cluster_id).await;
@@ -139,9 +141,10 @@ impl<R: Runtime> Uploader<'_, R> {
                 Line::new("the archive is ahead of this machine's clock; new entries get its last time");
             self.rt().log(Level::Warn, line.with("ahead-ms", ahead));
         }
-        // The state is newer than the listing, so a chain that is ahead of it has another history.
+        // Read the state after the listing, so that a chain that is ahead of the state must belong to a different
+        // history.
         let state = self.current_state().await?;
-        // The members that a forced cluster has left behind may still write their chain.
+        // After `--force-new-cluster`, the dropped members may still be writing to the old chain.
         let may_continue = !config.force_new_cluster || self.has_begun;
         let is_ours = |tail: &&takeover::Tail| {
             let is_trusted = config.bugs.has(SeededBug::ArchiveTrustsIndex);
@@ -198,27 +201,29 @@ impl<R: Runtime> Uploader<'_, R> {
             expired: VecDeque::new(),
         };
         self.begin_copy(&mut session, state, time);
-        // Retention finds a chain by its parts, so one comes before the first entry file.
+        // Retention discovers a chain by the parts of its full copies, so upload a part before the first entry file.
         self.upload_part(&mut session).await?;
         self.has_begun = true;
         self.archiver.feed.confirm(index, false);
         Ok(session)
     }
 
-    /// A chain that is being written always has a full copy that retention keeps.
+    /// The interval between full copies. At most half the retention period, so that the active chain always has an
+    /// unexpired copy.
     fn copy_interval(&self) -> Span {
         let half = self.settings.keep.map_or(Span(u64::MAX), |keep| Span(keep.0 / 2));
         self.settings.copy_interval.min(half)
     }
 
-    /// Does the next piece of work, or waits for one. Files take turns with the rest, so that neither starves.
+    /// Performs the next upload or deletion, or waits for work. Entry files alternate with other work, so that neither
+    /// starves.
     async fn step(&mut self, session: &mut Session) -> Result<(), Ended> {
         if self.is_leaving() {
             self.finish(session).await?;
             return Err(Ended);
         }
         let (now, waiting) = (self.rt().now(), self.archiver.feed.waiting(session.confirmed));
-        // The entries up to a full copy come before it, or the chain could have a hole.
+        // Upload the entries up to a full copy's index before the copy, or the chain could have a gap.
         let lags_copy = session.copy.as_ref().is_some_and(|copy| copy.point().index > session.confirmed);
         let is_due = matches!(waiting, Waiting::Due(at) if at <= now || lags_copy);
         if is_due {
@@ -230,7 +235,7 @@ impl<R: Runtime> Uploader<'_, R> {
         } else if waiting == Waiting::Lost || (lags_copy && !is_due) {
             return Err(Ended);
         } else if lags_copy {
-            // The next step goes on with the entries.
+            // The next step uploads more of the entries that precede the full copy.
         } else if copy_at <= now {
             self.try_copy(session).await;
         } else if let Some(name) = session.expired.pop_front() {
@@ -244,8 +249,8 @@ impl<R: Runtime> Uploader<'_, R> {
         Ok(())
     }
 
-    /// Uploads the entries that this member has applied so far. A member that stops may have no successor, so it also
-    /// completes the first full copy.
+    /// Uploads the entries applied so far. At shutdown there may be no next uploader, so it also completes the chain's
+    /// first full copy.
     async fn finish(&mut self, session: &mut Session) -> Result<(), Ended> {
         let end = self.node.latest().log_position.index;
         while !session.has_copy {
@@ -296,7 +301,7 @@ impl<R: Runtime> Uploader<'_, R> {
     }
 
     async fn try_copy(&mut self, session: &mut Session) {
-        // A copy of an old state with the present time would pass for the newest.
+        // Use a linearizable state: a stale copy with a current timestamp would be mistaken for the newest.
         match self.current_state().await {
             Ok(state) if !is_corrupt(&state) => {
                 let time = wall_ms(self.rt()).max(session.floor);
@@ -344,7 +349,7 @@ impl<R: Runtime> Uploader<'_, R> {
         Ok(())
     }
 
-    /// Repeats an upload with the same name and bytes until the store confirms it.
+    /// Retries an upload with the same name and bytes until the object store acknowledges it.
     async fn put(&mut self, session: &Session, name: &str, bytes: Bytes) -> Result<(), Ended> {
         let mut attempts = 0;
         while let Err(error) = self.store.put(name, bytes.clone()).await {
@@ -372,7 +377,7 @@ impl<R: Runtime> Uploader<'_, R> {
     }
 }
 
-/// While a CORRUPT alarm is active, this member's state may be the wrong one.
+/// Whether a CORRUPT alarm is active, in which case this member's state may be the corrupt copy.
 fn is_corrupt(state: &StateUpdate) -> bool {
     state.view.alarms.iter().any(|alarm| alarm.alarm == i32::from(AlarmType::Corrupt))
 }

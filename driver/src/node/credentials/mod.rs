@@ -20,7 +20,7 @@ pub enum Tokens {
     None,
     /// Random tokens, which all members learn from the log. They expire after `ttl` without use.
     Simple { ttl: Span },
-    /// Signed tokens, which need no shared list.
+    /// Signed tokens, which members verify without shared state.
     Signed(Arc<dyn Signer>),
 }
 
@@ -57,7 +57,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Ignores a leading `Bearer `.
+    /// A caller with an auth token. A leading `Bearer ` is stripped.
     pub fn with_token(token: &str) -> Caller {
         Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), name: None }
     }
@@ -122,19 +122,19 @@ impl Credentials {
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 impl<R: Runtime> Node<R> {
-    /// The same member, used on behalf of this caller.
+    /// A handle to this member that makes requests with `caller`'s credentials.
     pub fn asked_by(&self, caller: Caller) -> Node<R> {
         Node { inner: self.inner.clone(), caller }
     }
 
-    /// The user behind the caller, and the state that was used to find it. The default principal if auth is disabled
-    /// or the caller has no credentials; [`ClientError::InvalidAuthToken`] for an unknown token.
+    /// The caller's principal, and the state in which it was resolved. Returns the default principal if auth is
+    /// disabled or the caller has no credentials, and [`ClientError::InvalidAuthToken`] for an unknown token.
     pub(crate) async fn principal(&self) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let update = self.latest();
         if !update.view.auth.is_enabled() {
             return Ok((Principal::default(), update));
         }
-        // The box keeps the futures of all calls small.
+        // Boxed to keep the futures of all calls small.
         Box::pin(self.identify(update)).await
     }
 
@@ -153,7 +153,7 @@ impl<R: Runtime> Node<R> {
             TokenStore::Simple(tokens) => {
                 let index = simple::index(token).ok_or(ClientError::InvalidAuthToken)?;
                 if update.raft_status.applied <= index {
-                    // The token names the entry before the one that assigned it.
+                    // A simple token that contains `index` was assigned by the entry at `index + 1`.
                     let made_at = tokens.made_at(token).unwrap_or(index.saturating_add(1));
                     if update.raft_status.applied < made_at {
                         self.applied(made_at).await?;

@@ -8,7 +8,7 @@ use std::{
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Uses two bytes for each letter, so that all letters are practically equally likely.
+/// The random letters of a token. Uses two bytes per letter, to make the bias negligible.
 pub fn letters(secret: [u8; 32]) -> String {
     let letter = |pair: &[u8]| {
         let number = pair.iter().fold(0_usize, |number, byte| number << 8 | usize::from(*byte));
@@ -37,13 +37,13 @@ struct LiveTokens {
 
 struct Holder {
     user: String,
-    /// Extended by every use.
+    /// When the token expires. Every use extends it.
     end: Moment,
 }
 
 impl LiveTokens {
-    /// The token as this member stores it. etcd before 3.5.3 puts the index of the assigning entry itself into the
-    /// token.
+    /// The key under which this member stores `token`. Also tries the previous index, because etcd before 3.5.3 puts
+    /// the index of the assigning entry itself into the token.
     fn name_of(&self, token: &str) -> Option<String> {
         if self.by_token.contains_key(token) {
             return Some(token.to_string());
@@ -85,7 +85,7 @@ impl SimpleTokens {
         index(&known).map(|before| before.saturating_add(1))
     }
 
-    /// The user of a live token. Extends its life.
+    /// Returns the user of an unexpired token, and resets the token's TTL.
     pub fn user(&self, token: &str, now: Moment) -> Option<String> {
         let mut held = self.lock();
         let token = &held.name_of(token)?;

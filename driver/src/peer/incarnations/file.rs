@@ -12,13 +12,13 @@ const MAGIC: &[u8] = b"detcdinc\x01\0\0\0";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     pub own: Incarnation,
-    /// By the low half of the member ID.
+    /// The first incarnation seen of each peer, keyed by the low 32 bits of its member ID.
     pub peers: BTreeMap<u32, Incarnation>,
 }
 
 impl Known {
-    /// The incarnations for this start. `log`: `None` if the member has no WAL yet. A new incarnation is durable before
-    /// the WAL exists, so that no crash can turn it into [`Incarnation::INHERITED`].
+    /// Loads or creates the incarnations at startup. `replayed_wal` is `None` if the member has no WAL yet. A new
+    /// incarnation is durable before the WAL exists, so that no crash can turn it into [`Incarnation::INHERITED`].
     pub async fn open(rt: &impl Runtime, me: MemberId, log: Option<&wal::Replayed>) -> Result<Known, Fault> {
         let fault = |error| Fault(format!("{FOLDER}/{NAME}: {error}"));
         if let Some(log) = log {
@@ -30,7 +30,8 @@ impl Known {
                 }
                 None => {}
             }
-            // A restore begins a history too.
+            // A freshly restored directory starts a new history, so it gets a new incarnation. Any other existing WAL
+            // is inherited.
             if log.restored.is_none() || log.hard_state.term > wal::FOUNDING_TERM {
                 return Ok(Known { own: Incarnation::INHERITED, peers: BTreeMap::new() });
             }

@@ -1,8 +1,8 @@
-//! Marks outgoing Raft messages with incarnations, and judges incoming messages by their marks.
+//! Stamps outgoing Raft messages with incarnations, and checks the stamps of incoming messages.
 //!
-//! The marks use fields that etcd and the core ignore. `vote` has the sender's incarnation in its high half, and the one that
-//! it expects of the receiver in its low half. Followers exchange no messages, so a leader passes on one peer's incarnation
-//! in `reject_hint` of each append and heartbeat.
+//! The stamps use fields that etcd and the core ignore. `vote` has the sender's incarnation in its high 32 bits, and
+//! the receiver's expected incarnation in its low 32 bits. Followers exchange no messages, so the leader gossips one
+//! peer's incarnation in `reject_hint` of each append and heartbeat.
 use super::{Incarnation, file::Known};
 use detcd_core::{Member, MemberId, SeededBug, SeededBugs, wal::FOUNDING_TERM};
 use detcd_proto::raftpb::{Message, MessageType as T};
@@ -22,29 +22,31 @@ pub enum Conflict {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Pass,
-    /// Pass it, and save what it has taught.
+    /// Deliver the message, and persist the incarnations learned from it.
     Learned,
     Drop,
-    /// Drop it, and report this new conflict.
+    /// Drop the message, and report this new conflict.
     Report(Conflict),
-    /// The sender has data and sends no marks. Ask it for its members, and call [`Guard::answered`].
+    /// The sender has data but sends no incarnations. Fetch its member list, and call
+    /// [`IncarnationGuard::check_with_members`].
     Ask,
 }
 
 #[derive(Default)]
 struct Peer {
     conflict: Option<Conflict>,
-    /// The number of incarnations that were passed on to it.
+    /// The number of incarnations gossiped to this peer. Selects the next one, round-robin.
     told: usize,
     is_asked: bool,
-    /// In this term, it did not list this member as started.
+    /// The term in which the peer's member list did not show this member as started, so its messages may pass.
     cleared: Option<u64>,
 }
 
 pub struct Guard {
     me: MemberId,
     pub known: Known,
-    /// This data directory has never followed a leader or led, so it cannot have published this member.
+    /// Whether this data directory has never followed a leader or led. If so, it cannot have published this member's
+    /// client URLs.
     is_blank: bool,
     peers: BTreeMap<MemberId, Peer>,
     bugs: SeededBugs,
@@ -62,7 +64,7 @@ fn unpack(field: u64) -> (u32, Incarnation) {
     ((field >> 32) as u32, Incarnation(field as u32))
 }
 
-/// The type of a message that carries marks. Peers forward other types unchanged.
+/// The message's type, if that type is stamped with incarnations. Types that peers forward unchanged are not.
 fn marked_type(message: &Message) -> Option<T> {
     let is_direct = |kind: &T| !matches!(kind, T::MsgProp | T::MsgReadIndex | T::MsgTransferLeader);
     T::try_from(message.r#type).ok().filter(is_direct)
@@ -82,11 +84,12 @@ impl Guard {
         Guard { me, known, is_blank, peers: BTreeMap::new(), bugs }
     }
 
-    /// Returns false if the message must not be sent. `has_started`: whether the receiver has.
+    /// Stamps an outgoing message with incarnations. Returns false if it must not be sent. `has_started` tells whether
+    /// the receiver has ever run.
     pub fn mark(&mut self, message: &mut Message, has_started: impl FnOnce(MemberId) -> bool) -> bool {
         let to = MemberId(message.to);
         let peer = self.peers.entry(to).or_default();
-        // In other conflicts, the marks tell the peer, and it drops the message.
+        // For other conflicts, send the message: its incarnations reveal the conflict to the peer, which drops it.
         if peer.conflict == Some(Conflict::PeerIsAhead) {
             return false;
         }
@@ -107,11 +110,11 @@ impl Guard {
         true
     }
 
-    /// Judges a message, and removes its marks.
+    /// Checks the incarnations of an incoming message, and strips them.
     pub fn judge(&mut self, message: &mut Message) -> Verdict {
         let from = MemberId(message.from);
         let before = self.peers.get(&from).and_then(|peer| peer.conflict);
-        // The core refuses a message for another member.
+        // Skip the check for a message addressed to another member: the core rejects it.
         let kind = marked_type(message).filter(|_| message.to == self.me.0);
         let (sender, expected) = unpack(std::mem::take(&mut message.vote));
         let sender = Incarnation(sender);
@@ -130,7 +133,8 @@ impl Guard {
             return if before.is_some() { Verdict::Drop } else { Verdict::Report(conflict) };
         }
         let known = self.known.peers.len();
-        // A member that has promised nothing may start afresh, as operators do until a new cluster works.
+        // Remember a peer only once it has led, voted or acked. Until then it may safely be wiped, as operators do
+        // while they set up a cluster.
         if (is_of_leader(kind) || matches!(kind, T::MsgVoteResp | T::MsgAppResp)) && !message.reject {
             self.known.peers.entry(low(from)).or_insert(sender);
         }
@@ -156,10 +160,11 @@ impl Guard {
         conflict.filter(|_| !self.bugs.has(SeededBug::EmptyMemberVotes))
     }
 
-    /// A message of etcd, or of a version without incarnations.
+    /// Checks a message without incarnations, sent by etcd or an older detcd.
     fn judge_unmarked(&mut self, message: &Message, kind: T) -> Verdict {
         let is_candidate = matches!(kind, T::MsgVote | T::MsgPreVote) && message.log_term > FOUNDING_TERM;
-        // The core would save the term of a rejection, and this member would not be blank at its next start.
+        // Check rejections too: the core would persist their term, and this directory would no longer look unused after
+        // a restart.
         let brings_term = message.reject && message.term > FOUNDING_TERM;
         if !self.is_blank || !(is_candidate || brings_term || is_of_leader(kind)) {
             return Verdict::Pass;
@@ -175,24 +180,28 @@ impl Guard {
         }
     }
 
-    /// Judges the message that got [`Verdict::Ask`]. `members`: `None` if the sender did not answer.
+    /// Checks the message that got [`Verdict::QueryMembers`] against its sender's member list. `members` is `None` if
+    /// the sender did not respond.
     pub fn answered(&mut self, message: &mut Message, members: Option<&[Member]>) -> Verdict {
         let peer = self.peers.entry(MemberId(message.from)).or_default();
         peer.is_asked = false;
         match members {
-            // Meanwhile this member may have followed another leader, and published itself.
+            // Check `is_blank` again: during the query, this member may have followed another leader and published its
+            // URLs.
             Some(members) if self.is_blank && has_started(members, self.me) => {
                 peer.conflict = Some(Conflict::OwnDataLost);
                 return Verdict::Report(Conflict::OwnDataLost);
             }
-            // A link can work in one direction only, and etcd would follow that leader.
+            // Without a response, accept only a leader: the link may work in one direction only, and etcd would follow
+            // that leader.
             None if !marked_type(message).is_some_and(is_of_leader) => return Verdict::Drop,
             _ => peer.cleared = Some(message.term),
         }
         self.judge(message)
     }
 
-    /// Notes [`Conflict::PeerIsAhead`], which only a restart ends. Returns whether the peer had no conflict.
+    /// Records [`IncarnationConflict::PeerIsAhead`], which only a restart clears. Returns true if the peer had no
+    /// conflict before.
     pub fn found_ahead(&mut self, peer: MemberId) -> bool {
         self.peers.entry(peer).or_default().conflict.replace(Conflict::PeerIsAhead).is_none()
     }
@@ -201,7 +210,7 @@ impl Guard {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.conflict?)))
     }
 
-    /// A removed member's ID is never used again.
+    /// Forgets removed members, whose IDs are never reused.
     pub fn forget(&mut self, removed: &BTreeSet<MemberId>) {
         self.peers.retain(|id, _| !removed.contains(id));
         for id in removed {
@@ -250,7 +259,7 @@ mod tests {
         assert_eq!(send(T::MsgVote, &mut survivor, &mut new, true), Verdict::Report(Conflict::OwnDataLost));
         assert_eq!(send(T::MsgVote, &mut old, &mut survivor, true), Verdict::Pass);
         assert_eq!(survivor.conflicts().count(), 0);
-        // An import keeps the data and loses the file.
+        // An import keeps the data but loses the incarnations file.
         let mut imported = guard(3, Incarnation::INHERITED, false);
         assert_eq!(send(T::MsgVote, &mut imported, &mut survivor, true), Verdict::Pass);
         assert_eq!(send(T::MsgVote, &mut survivor, &mut imported, true), Verdict::Pass);

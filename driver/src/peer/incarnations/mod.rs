@@ -18,9 +18,9 @@ use detcd_proto::raftpb::Message;
 use guard::{Conflict, Guard, Verdict, has_started};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Begins a member's status error if a peer has data from before this member's data directory.
+/// The prefix of the status error for a peer whose data predates this member's data directory.
 pub const OLD_DATA_ELSEWHERE: &str = "two histories: the old data is on member ";
-/// Begins a member's status error if a peer has lost its data.
+/// The prefix of the status error for a peer that has lost its data.
 pub const PEER_LOST_DATA: &str = "a peer has lost its data: member ";
 
 /// Identifies one data directory of a member.
@@ -30,9 +30,10 @@ pub struct Incarnation(u32);
 impl Incarnation {
     /// No incarnation is known, or the sender has none.
     const NONE: Incarnation = Incarnation(0);
-    /// The directory had its data before it had an incarnation: etcd or an earlier version wrote it.
+    /// The data directory predates incarnations: etcd or an older detcd wrote it.
     const INHERITED: Incarnation = Incarnation(1);
-    /// Expected of a member that has started, if its incarnation is unknown.
+    /// A placeholder for the expected incarnation of a member that is known to have run, but whose incarnation is
+    /// unknown.
     const STARTED: Incarnation = Incarnation(2);
 
     fn random(entropy: u64) -> Incarnation {
@@ -51,11 +52,12 @@ pub struct Incarnations<R: Runtime> {
     guard: Mutex<Guard>,
     latest_state: LatestState,
     inbox: Mailbox<Input>,
-    /// Has an item while the file is out of date.
+    /// Signals that the incarnations file is out of date.
     unsaved: Mailbox<()>,
 }
 
-/// Whether a member with this WAL has never answered a leader. No message leaves before its term is durable.
+/// Whether a member with this WAL has never responded to a leader. The WAL's term proves that, because no message is
+/// sent before its term is durable.
 pub fn is_blank(log: Option<&wal::Replayed>) -> bool {
     log.is_none_or(|log| log.hard_state.term <= wal::FOUNDING_TERM && log.restored.is_none())
 }
@@ -95,7 +97,7 @@ impl<R: Runtime> Incarnations<R> {
         match verdict {
             Verdict::Pass => arrivals::deliver(&self.inbox, Arrival::Message(message)),
             Verdict::Learned => {
-                // A full mailbox already has the wake-up.
+                // If the mailbox is full, a wake-up is already pending.
                 self.unsaved.push(()).ok();
                 arrivals::deliver(&self.inbox, Arrival::Message(message));
             }
@@ -115,7 +117,7 @@ impl<R: Runtime> Incarnations<R> {
         }
     }
 
-    /// The peer has acknowledged entries that this leader never had.
+    /// Records and reports that `peer` has acknowledged entries that this leader never had.
     pub fn found_ahead(&self, peer: MemberId) {
         let is_new = self.guard().found_ahead(peer);
         if is_new {
@@ -143,7 +145,7 @@ impl<R: Runtime> Incarnations<R> {
             Line::new("a peer has lost its data, and takes no part in Raft with this member")
                 .text("advice", advice)
         } else if members.iter().all(|member| member.client_urls.is_empty()) {
-            // This directory has no history that could be worth keeping.
+            // No member has published itself in this data directory, so it has no history worth keeping: halt.
             let why = format!(
                 "member {} has already been bootstrapped: {other} has run with an earlier data directory of this member. If \
                  that disk is not mounted, mount it. If the data is lost, move this data directory aside: {}, sent to a healthy \
@@ -167,18 +169,19 @@ impl<R: Runtime> Incarnations<R> {
         self.rt.log(Level::Error, line.with("remote-peer-id", peer));
     }
 
-    /// Whether this member exchanges no Raft messages with the peer.
+    /// Whether an incarnation conflict blocks Raft messages between this member and `peer`.
     pub fn has_conflict(&self, peer: MemberId) -> bool {
         self.guard().conflicts().any(|(id, _)| id == peer)
     }
 
-    /// Whether this member may be the survivor of a cluster that was founded anew. Its hash would make it look corrupt.
+    /// Whether the other members may have bootstrapped a new cluster without this member. Its hash would then make it
+    /// look corrupt.
     pub fn is_left_behind(&self) -> bool {
         let has_conflict = self.guard().conflicts().next().is_some();
         has_conflict && self.latest_state.latest().raft_status.leader.is_none()
     }
 
-    /// The errors in this member's status.
+    /// The incarnation conflicts, as messages for the `errors` field of the Status response.
     pub fn errors(&self, members: &[Member]) -> Vec<String> {
         let guard = self.guard();
         let conflicts = guard.conflicts().filter(|(id, _)| members.iter().any(|member| member.id == *id));
@@ -198,7 +201,7 @@ impl<R: Runtime> Incarnations<R> {
                     guard.forget(&self.latest_state.latest().view.removed);
                     guard.known.clone()
                 };
-                // The WAL writer reports a disk that fails or is full.
+                // Retry silently: the WAL writer already reports a failing or full disk.
                 if known.save(self.rt.disk(), self.config.me.id).await.is_err() {
                     self.rt.sleep_until(self.rt.now() + self.config.election_timeout).await;
                     self.unsaved.push(()).ok();
@@ -209,7 +212,7 @@ impl<R: Runtime> Incarnations<R> {
     }
 }
 
-/// A peer's name for a message, and its peer URLs.
+/// A peer's description for log messages, and its comma-separated peer URLs.
 fn describe(members: &[Member], id: MemberId) -> (String, String) {
     match members.iter().find(|member| member.id == id) {
         Some(Member { name, peer_urls, .. }) => {

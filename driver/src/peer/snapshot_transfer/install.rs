@@ -1,5 +1,5 @@
-//! Turns a received image into a checkpoint of this member: verifies every page, renames and syncs the files, and then
-//! tells the core, whose mark in the log makes the checkpoint count.
+//! Installs a received snapshot as a checkpoint: verifies every page, renames and fsyncs the files, and notifies the
+//! core. The checkpoint becomes valid when the core records it in the WAL.
 use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, Level, Runtime,
@@ -16,7 +16,7 @@ use detcd_core::{
 use detcd_proto::raftpb::SnapshotMetadata;
 use std::io;
 
-/// The core's decision about a received image.
+/// The core's decision about a received snapshot.
 pub enum Decision {
     Install { number: u64, snapshot: Box<SnapshotMetadata> },
     Discard { number: u64 },
@@ -27,7 +27,7 @@ pub struct Installer<R: Runtime> {
     pub work: Mailbox<Decision>,
     pub inbox: Mailbox<Input>,
     pub received_snapshots: ReceivedSnapshots,
-    /// Names and syncs the files.
+    /// Writes, renames and fsyncs the checkpoint's files.
     pub writer: CheckpointWriter<R>,
     pub latest_state: LatestState,
 }
@@ -54,7 +54,7 @@ impl<R: Runtime> Installer<R> {
         let prepared = self.prepare(number, &received, snapshot).await;
         self.writer.meters.snapshots_applying.sub(1);
         let result = match &prepared {
-            // The member is stopping. The next start removes files without a mark.
+            // The member is stopping. The next startup removes checkpoint files that the WAL does not record.
             Ok(None) => return,
             Ok(Some(_)) => Ok(()),
             Err(why) => {
@@ -69,7 +69,7 @@ impl<R: Runtime> Installer<R> {
         };
         self.remove(number).await;
         let failed = Input::CheckpointStaged { draft: number, restored: None };
-        // Tell the core before the peer: the entries that the peer sends next belong behind the snapshot.
+        // Notify the core before acking: the entries that the peer sends next must arrive after the snapshot.
         self.inbox.push_completion(prepared.ok().flatten().unwrap_or(failed));
         received.ack.send(result).await;
     }
@@ -95,7 +95,7 @@ impl<R: Runtime> Installer<R> {
         let saved = if log_position == wanted {
             self.adopt(number, received, &view, &wanted).await.map(|()| Some(received.bytes))
         } else {
-            // etcd's file may lack the log position or the members of that time. Write it anew with both.
+            // A snapshot from etcd may lack the matching log position or membership. Rewrite the file with both.
             let image = self.writer.write(view.clone(), &wanted).await;
             image.map(|image| image.map(|image| image.sums.image_len()))
         };
@@ -108,7 +108,7 @@ impl<R: Runtime> Installer<R> {
                 Input::CheckpointStaged { draft: number, restored }
             })),
             Err(error) => {
-                // The disk may be full, and the next attempt needs the space.
+                // Remove the partial files: the disk may be full, and the next attempt needs the space.
                 self.writer.remove_failed(&wanted).await;
                 Err(error.to_string())
             }
@@ -129,7 +129,7 @@ impl<R: Runtime> Installer<R> {
         loaded.await.map_err(|why| why.to_string())
     }
 
-    /// The image is synced already. Adds the other files and renames all.
+    /// Renames the received file, which is already fsynced, into place, and writes its checksum and `.snap` files.
     async fn adopt(
         &self,
         number: u64,
@@ -146,7 +146,7 @@ impl<R: Runtime> Installer<R> {
         disk.sync_dir(files::FOLDER).await
     }
 
-    /// The peer gets the same answer as for an installed snapshot.
+    /// Deletes a snapshot that the core does not need. The peer gets the same ack as for an installed snapshot.
     async fn discard(&self, number: u64) {
         if let Some(received) = self.received_snapshots.take(number) {
             self.remove(number).await;
@@ -155,7 +155,7 @@ impl<R: Runtime> Installer<R> {
     }
 
     async fn remove(&self, number: u64) {
-        // The file may have been renamed. The next start removes what is left.
+        // Ignore errors: the file may have been renamed, and the next startup removes leftovers.
         self.rt.disk().remove(&temporary_path(number)).await.ok();
     }
 }
