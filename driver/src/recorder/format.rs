@@ -1,10 +1,10 @@
-//! The records of a file; `docs/reference/formats/recording.md` draws them.
+//! The record format of a recording file; see `docs/reference/formats/recording.md`.
 use detcd_core::{
     ClusterId, MemberId, Moment, crc32c,
     saved::{Damaged, LAYOUT, Reader, Saved, Writer},
 };
 
-/// The first bytes of a file.
+/// The magic bytes at the start of a recording file.
 pub const MAGIC: [u8; 8] = *b"detcdrec";
 /// The version of the format, which follows [`MAGIC`].
 pub const FORMAT: u32 = 1;
@@ -17,26 +17,26 @@ pub const OUTPUTS: u8 = 5;
 pub const LOG_END: u8 = 6;
 pub const SUM: u8 = 7;
 
-/// Length and checksum, before the kind.
+/// Size of a record's header: its length and checksum. The kind byte follows.
 pub const FRAME: usize = 8;
 
-/// The beginning of a group of turns.
+/// The header of a group of turns. Each group is one recording file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The version of the program that recorded.
+    /// The detcd version that made the recording.
     pub program: String,
     pub member: MemberId,
     pub cluster: ClusterId,
-    /// The wall clock at the member's start, which names the recording.
+    /// The wall-clock time of the member's start, which identifies the recording.
     pub started_ns: u64,
     /// The number of this group in its recording.
     pub group: u64,
     /// The number of the group's first turn in the recording.
     pub turn: u64,
-    /// The moment of that turn, by the member's clock and by its wall clock, in nanoseconds since 1970.
+    /// The time of the group's first turn: monotonic in `now`, and as Unix nanoseconds in `wall_ns`.
     pub now: Moment,
     pub wall_ns: u64,
-    /// Clients' values are stand-ins.
+    /// Whether clients' values are redacted.
     pub hides_values: bool,
 }
 
@@ -54,7 +54,7 @@ impl Head {
         self.hides_values.save(to);
     }
 
-    /// Returns the head and the layout of the core's state.
+    /// Decodes the header. Also returns the layout version of the serialized core state.
     pub fn load(from: &mut Reader<'_>) -> Result<(Head, u32), Damaged> {
         let layout = u32::load(from)?;
         let head = Head {
@@ -72,7 +72,7 @@ impl Head {
     }
 }
 
-/// Leaves room for the frame, and returns its place.
+/// Starts a record with a zeroed header. Returns its offset, for [`end_record`].
 pub fn begin_record(kind: u8, into: &mut Vec<u8>) -> usize {
     let start = into.len();
     into.extend_from_slice(&[0; FRAME]);
@@ -80,7 +80,7 @@ pub fn begin_record(kind: u8, into: &mut Vec<u8>) -> usize {
     start
 }
 
-/// Fills in the frame of the record that began at `start`.
+/// Fills in the length and checksum of the record at offset `start`.
 pub fn end_record(start: usize, into: &mut [u8]) {
     let (frame, record) = into[start..].split_at_mut(FRAME);
     let len = u32::try_from(record.len()).expect("a turn has less than 4 GiB of inputs");
@@ -88,7 +88,7 @@ pub fn end_record(start: usize, into: &mut [u8]) {
     frame[4..].copy_from_slice(&crc32c::of(record).to_le_bytes());
 }
 
-/// A whole record.
+/// Encodes a complete record with its header.
 pub fn record(kind: u8, content: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(FRAME + 1 + content.len());
     let start = begin_record(kind, &mut bytes);

@@ -2,16 +2,16 @@
 use super::{Demand, Sink, Work};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A name and its contents.
+/// A recording file's name and contents.
 pub type NamedFile = (String, Vec<u8>);
 
-/// Clones share the files. All records are made at once.
+/// A [`Sink`] that keeps the files in memory and encodes deferred records immediately. Clones share the files.
 #[derive(Clone, Debug)]
 pub struct MemorySink {
     files: Arc<Mutex<Vec<NamedFile>>>,
-    /// A file whose turns take more bytes is followed by another.
+    /// A new file starts once the turns in the current file exceed this many bytes.
     group_bytes: usize,
-    /// The length of the current file when its state was written.
+    /// Size of the header and initial state at the start of the current file.
     state_bytes: usize,
 }
 

@@ -1,8 +1,8 @@
-//! The recorder: keeps what the core was given and sums of what it decided, so that a member's turns can be replayed
+//! Records the core's inputs and checksums of its effects, so that a member's turns can be replayed
 //! (`docs/reference/formats/recording.md`).
 //!
-//! It writes nothing itself. The turn encodes its inputs and hands the bytes to a [`Sink`], which must not wait; what takes
-//! time is handed over as [`Work`]. If the sink ends the recording, the member goes on without.
+//! The recorder does no I/O. Each turn encodes its inputs and hands the bytes to a [`Sink`], which must not block.
+//! Expensive encoding is handed over as [`DeferredRecords`]. If the sink stops the recording, the member keeps running.
 mod format;
 mod memory;
 mod reader;
@@ -22,15 +22,16 @@ use detcd_core::{
 use format::{INPUTS, LOG_END, OUTPUTS, begin_record, end_record};
 use std::{mem, sync::Arc};
 
-/// Takes the records of a recording in their order.
+/// Receives the records of a recording, in order.
 pub trait Sink: Send {
-    /// Complete records, to be written as they are.
+    /// Appends records that are already encoded.
     fn records(&mut self, records: &[u8]);
-    /// Records that are still to be made, behind those before. Work with a [`Work::file_name`] begins a file.
+    /// Appends records that the sink has to encode. If they have a [`DeferredRecords::file_name`], they start a new
+    /// file.
     fn work(&mut self, work: Work);
-    /// Whether the sink takes more records. The recorder asks before every turn.
+    /// Whether to keep recording, start a new file or stop. Polled before every turn.
     fn demand(&self) -> Demand;
-    /// The least number for a new recording: the wall clock may have been set back since the last one.
+    /// Lower bound of a new recording's `started_ns`: the wall clock may have been set back since the last recording.
     fn started_ns_min(&self) -> u64 {
         0
     }
@@ -39,23 +40,23 @@ pub trait Sink: Send {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
     Records,
-    /// The file is long enough: begin another, which does not depend on it.
+    /// The current file is full: start a new, self-contained file.
     Group,
-    /// The recording has ended. Nothing more is taken.
+    /// The recording has stopped, and the sink accepts no more records.
     Nothing,
 }
 
-/// How a runtime wants its member recorded.
+/// The recording settings that a runtime supplies for its member.
 pub struct Recording {
     pub sink: Box<dyn Sink>,
-    /// A random key: clients' values are replaced by stand-ins.
+    /// If set, clients' values are redacted with this random key.
     pub hidden_by: Option<[u8; 32]>,
 }
 
 pub struct Recorder {
     sink: Box<dyn Sink>,
     hider: Option<Arc<Hider>>,
-    /// The wall clock at the member's start, which tells its recordings apart.
+    /// The wall-clock time of the member's start, which identifies the recording.
     started_ns: u64,
     /// The number of the next turn of this recording.
     turn: u64,
@@ -78,7 +79,7 @@ impl Recorder {
         }
     }
 
-    /// Records what a turn is about to be given. False: the recording has ended.
+    /// Records the inputs of the next turn. Returns false if the recording has stopped.
     pub fn begin_turn(
         &mut self,
         now: Moment,
@@ -89,7 +90,7 @@ impl Recorder {
         match self.sink.demand() {
             Demand::Nothing => return false,
             Demand::Records if self.groups > 0 => {}
-            // The next file begins after the entry.
+            // Delay the new file until the partly applied entry is complete.
             Demand::Group if replica.is_mid_entry() => {}
             Demand::Records | Demand::Group => self.begin_group(now, replica, wall_nanos()),
         }
@@ -121,11 +122,11 @@ impl Recorder {
             hides_values: self.hider.is_some(),
         };
         self.groups += 1;
-        // The trees of the state are shared, not copied.
+        // Cloning the replica is cheap: its trees are shared, not copied.
         self.sink.work(Work::group(head, Box::new(replica.clone()), self.hider.clone()));
     }
 
-    /// Records what the turn has decided: the effects behind the first `before`, and when it wants to be called again.
+    /// Records a turn's outputs: its wake-up deadline, and the checksums of all but the first `prior_effects` effects.
     pub fn end_turn(&mut self, effects: &Effects, before: usize, wake: Option<Moment>, replica: &Replica) {
         self.turn += 1;
         let scratch = mem::take(&mut self.scratch);
@@ -165,7 +166,7 @@ impl Recorder {
     fn send(&mut self) {
         self.sink.records(&self.buffer);
         self.buffer.clear();
-        // One large request must not keep its memory for ever.
+        // Release the capacity that a single large request may have added.
         self.buffer.shrink_to(BUFFER_KEPT);
         self.scratch.shrink_to(BUFFER_KEPT);
     }

@@ -1,4 +1,4 @@
-//! Reads a file back. It may end anywhere, as after a power failure.
+//! Reads a recording file, which may be truncated anywhere, for example by a power failure.
 use super::format::{FORMAT, FRAME, HEAD, Head, INPUTS, LOG_END, MAGIC, OUTPUTS, STAGED, STATE, SUM};
 use bytes::Bytes;
 use detcd_core::{
@@ -13,7 +13,7 @@ use std::fmt;
 pub enum Unreadable {
     NoRecording,
     Format(u32),
-    /// The state is of a later version of the core.
+    /// The recorded state has the layout of a newer version of the core.
     Layout {
         layout: u32,
         program: String,
@@ -43,38 +43,38 @@ impl fmt::Display for Unreadable {
 
 impl std::error::Error for Unreadable {}
 
-/// A file up to its first turn.
+/// An opened recording file: its header, its initial state, and a cursor at its first turn.
 pub struct Group {
     pub head: Head,
-    /// The core before that turn.
+    /// The state of the core before the file's first turn.
     pub replica: Box<Replica>,
     pub records: Reading,
 }
 
 #[derive(Debug)]
 pub enum Record {
-    /// The inputs of a turn. Without [`Record::Outputs`] behind them, the member ended in that turn.
+    /// The inputs of a turn. If no [`Record::Outputs`] follows, the member died during that turn.
     Inputs { now: Moment, inputs: Vec<Input> },
-    /// The turn's deadline, and kind and sum of each effect.
+    /// The turn's wake-up deadline, and the kind and checksum of each effect.
     Outputs { wake: Option<Moment>, sums: Vec<(u8, u32)> },
-    /// The end of the member's log, for [`Replica::load_log_end`]. Only in recordings with stand-ins.
+    /// The end of the member's WAL, for [`Replica::load_log_end`]. Only in redacted recordings.
     LogEnd(Vec<u8>),
-    /// The sum of the state in the checkpoint of this index.
+    /// The checksum of the state in the checkpoint at `index`.
     Sum { index: u64, sum: u32 },
 }
 
-/// The records of a file from one place on.
+/// A cursor over the remaining records of a recording file.
 #[derive(Clone, Debug)]
 pub struct Reading {
     rest: Bytes,
-    /// The layout of the core's types.
+    /// The layout version in which this file serializes the core's types.
     layout: u32,
-    /// The file ends inside a record, or the record is damaged.
+    /// Whether reading stopped at a truncated or corrupt record.
     is_torn: bool,
 }
 
 impl Reading {
-    /// The kind and the content of the next record that is whole.
+    /// Reads the next record's kind and content. `None` if the record is missing, truncated or corrupt.
     fn next_whole(&mut self) -> Option<(u8, Bytes)> {
         let Some((kind, content, rest)) = split_record(&self.rest) else {
             self.is_torn |= !self.rest.is_empty();
@@ -84,13 +84,13 @@ impl Reading {
         Some((kind, content))
     }
 
-    /// Whether the file ended inside a record. Known once there is no next record.
+    /// Whether the file ends inside a record. Valid only after the last record was read.
     pub fn is_torn(&self) -> bool {
         self.is_torn
     }
 
-    /// The number of bytes that a damaged record makes unreadable, if the next one is damaged. A torn record is the last
-    /// one, and is cut off or ends with zeros.
+    /// If the next record is corrupt, the number of bytes that it makes unreadable. A torn record does not count: it is
+    /// the last record, and is truncated or ends with zeros.
     pub fn damage(&self) -> Option<usize> {
         let rest = &self.rest;
         if split_record(rest).is_some() {
@@ -103,12 +103,12 @@ impl Reading {
         (is_complete || (1..rest.len().saturating_sub(FRAME)).any(is_record)).then_some(rest.len())
     }
 
-    /// Reads the core's types in the layout of this file.
+    /// A decoder for `content` that uses this file's layout version.
     pub fn reader<'a>(&self, content: &'a [u8]) -> Reader<'a> {
         Reader::of_layout(self.layout, content)
     }
 
-    /// The reason why the records end before the first turn.
+    /// The error for a file whose readable records end before the first turn.
     fn cut_off(&self) -> Unreadable {
         self.damage().map_or(Unreadable::Short, |_| Unreadable::Damaged)
     }
@@ -127,7 +127,7 @@ impl Reading {
         }
     }
 
-    /// The next record, or none at the end. Records of kinds to come are skipped.
+    /// The next record, or `None` at the end of the file. Skips unknown kinds, for forward compatibility.
     pub fn next_record(&mut self) -> Result<Option<Record>, Damaged> {
         let mut staged = None;
         loop {
@@ -142,7 +142,7 @@ impl Reading {
                         if split_record(&self.rest).is_some() {
                             return Err(Damaged);
                         }
-                        // The contents are cut off, or a piece of them is damaged.
+                        // The staged checkpoint is truncated, or one of its records is corrupt.
                         self.is_torn = true;
                         return Ok(None);
                     };
@@ -172,7 +172,8 @@ impl Reading {
     }
 }
 
-/// Kind and content of the first record, and what follows it. `None` if the record is not whole.
+/// Splits off the first record: returns its kind, its content and the remaining bytes. `None` if the record is
+/// truncated or fails its checksum.
 fn split_record(bytes: &Bytes) -> Option<(u8, Bytes, Bytes)> {
     let (len, crc) = bytes.get(..FRAME)?.split_at(4);
     let len = usize::try_from(u32::from_le_bytes(len.try_into().ok()?)).ok()?;
@@ -183,7 +184,7 @@ fn split_record(bytes: &Bytes) -> Option<(u8, Bytes, Bytes)> {
     is_whole.then(|| (kind, bytes.slice(FRAME + 1..end), bytes.slice(end..)))
 }
 
-/// Reads the head alone.
+/// Reads only the file's header. Also returns a cursor at the next record.
 pub fn read_head(file: &Bytes) -> Result<(Head, Reading), Unreadable> {
     let Some((magic, rest)) = file.split_at_checked(MAGIC.len()) else {
         // A full disk or a power failure can leave an empty file.

@@ -1,4 +1,4 @@
-//! Replays a recording, and compares the core's decisions with the recorded ones.
+//! Replays a recording, and compares the core's outputs with the recorded outputs.
 use super::{Group, Head, Reading, Record, Unreadable, sum_of};
 use bytes::Bytes;
 use detcd_core::{
@@ -7,21 +7,21 @@ use detcd_core::{
 };
 use std::{collections::BTreeMap, fmt};
 
-/// The replay of one recording, whose files follow each other.
+/// Replays the consecutive files of one recording.
 pub struct Replayer {
     head: Head,
     replica: Box<Replica>,
     records: Reading,
-    /// Where the records of the last turn and of the one behind it begin.
+    /// Cursors at the first record of the last replayed turn and of the next turn.
     last_turn: Reading,
     next_turn: Reading,
     /// The inputs of the next turn, if they were read already.
     read_ahead: Option<(Moment, Vec<Input>)>,
     /// The number of the next turn.
     turn: u64,
-    /// The sums of the states that the replay wrote as checkpoints, by index.
+    /// State checksums of the checkpoints that the replay produced, by log index.
     checkpoints: BTreeMap<u64, u32>,
-    /// The number of sums of states that were compared.
+    /// The number of state checksums compared so far.
     states_compared: u64,
 }
 
@@ -39,20 +39,21 @@ pub struct ReplayedTurn {
     pub effects: Effects,
     pub wake: Option<Moment>,
     pub differences: Vec<Difference>,
-    /// False: the member ended in this turn.
+    /// False if the turn's outputs were not recorded, because the member died during the turn.
     pub is_complete: bool,
 }
 
-/// A decision that is not the recorded one.
+/// A divergence between the replay and the recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// The effect at this place of the turn, counted from 0 and without notes. `None`: there is none.
+    /// The turn's effect at `position` differs (zero-based, not counting notes). `None` means that side has no such
+    /// effect.
     Effect { place: usize, recorded: Option<&'static str>, replayed: Option<&'static str> },
-    /// The moment for which the next turn was asked.
+    /// The wake-up deadline for the next turn differs.
     Wake { recorded: Option<Moment>, replayed: Option<Moment> },
-    /// The state in the checkpoint of this index.
+    /// The state in the checkpoint at `index` differs.
     Checkpoint { index: u64 },
-    /// The complete state between two files.
+    /// The replayed state at the end of a file differs from the initial state of the next file.
     State,
 }
 
@@ -97,7 +98,7 @@ impl Replayer {
         }
     }
 
-    /// Reads the first file.
+    /// Starts a replay at the beginning of `file`.
     pub fn open(file: &Bytes) -> Result<Replayer, Unreadable> {
         Group::read(file).map(Replayer::new)
     }
@@ -106,7 +107,7 @@ impl Replayer {
         &self.head
     }
 
-    /// The core after the last turn.
+    /// The state of the core after the last replayed turn.
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
@@ -115,12 +116,12 @@ impl Replayer {
         self.states_compared
     }
 
-    /// Whether the file ends inside a record. Known at its end.
+    /// Whether the current file ends inside a record. Valid only after its last turn was read.
     pub fn is_torn(&self) -> bool {
         self.records.is_torn()
     }
 
-    /// The number of bytes behind a damaged record, at the end of the file.
+    /// If the replay stopped at a corrupt record, the number of bytes from there to the end of the file.
     pub fn damage(&self) -> Option<usize> {
         self.records.damage()
     }
@@ -130,17 +131,18 @@ impl Replayer {
         self.turn
     }
 
-    /// Whether the results of the turn that was read last are recorded. For a turn that panicked.
+    /// Whether the recording has the outputs of the turn that was read last. After a panic in the replay, this tells
+    /// whether the recorded member survived that turn.
     pub fn has_outputs(&self) -> bool {
         matches!(self.records.clone().next_record(), Ok(Some(Record::Outputs { .. })))
     }
 
-    /// Whether this file continues the recording.
+    /// Whether the file with header `next` continues this recording at the next turn.
     pub fn is_followed_by(&self, next: &Head) -> bool {
         (next.started_ns, next.member, next.turn) == (self.head.started_ns, self.head.member, self.turn)
     }
 
-    /// Continues with the next file of the same recording, and compares the states.
+    /// Switches to the recording's next file, and compares its initial state with the replayed state.
     pub fn follow(&mut self, next: Group) -> Option<Difference> {
         self.states_compared += 1;
         let is_equal = sum_of(&*self.replica, self.values()) == sum_of(&*next.replica, self.values());
@@ -167,14 +169,14 @@ impl Replayer {
             self.next_turn = self.records.clone();
             match self.records.next_record()? {
                 Some(Record::Inputs { now, inputs }) => return Ok(Some((now, inputs))),
-                // Only a damaged file has any here.
+                // These records appear before a turn's inputs only in a corrupt file.
                 Some(Record::Outputs { .. } | Record::LogEnd(_) | Record::Sum { .. }) => {}
                 None => return Ok(None),
             }
         }
     }
 
-    /// The inputs of the last turn once more: the core has consumed them.
+    /// Decodes the last turn's inputs again, because the core has consumed them.
     pub fn last_inputs(&self) -> Vec<Input> {
         match self.last_turn.clone().next_record() {
             Ok(Some(Record::Inputs { inputs, .. })) => inputs,
@@ -182,7 +184,7 @@ impl Replayer {
         }
     }
 
-    /// Replays the turn. Panics where the core panics, which the recorded member then did, too.
+    /// Replays a turn. Panics if the core panics, as it then did in the recorded member.
     pub fn replay(&mut self, turn: Turn) -> Result<ReplayedTurn, Damaged> {
         self.last_turn = self.next_turn.clone();
         let mut effects = Effects::default();
@@ -204,7 +206,7 @@ impl Replayer {
                 Some(Record::LogEnd(end)) => self.replica.load_log_end(&mut self.records.reader(&end))?,
                 Some(Record::Sum { index, sum }) => {
                     self.states_compared += 1;
-                    // A file can begin between a checkpoint and its sum.
+                    // The checkpoint may be unknown: a file can start between a checkpoint and its checksum.
                     if self.checkpoints.remove(&index).is_some_and(|ours| ours != sum) {
                         replayed.differences.push(Difference::Checkpoint { index });
                     }

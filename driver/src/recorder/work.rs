@@ -1,5 +1,5 @@
-//! Records that take time to make: states of the core, and sums of them. The data is shared with the member and never
-//! changes.
+//! Records that are too expensive to encode during a turn: states of the core, and their checksums. The data is
+//! immutable and shared with the member.
 use super::{
     format::{FORMAT, HEAD, Head, MAGIC, STAGED, STATE, SUM, record},
     values,
@@ -35,7 +35,7 @@ impl Work {
         Work { kind: Kind::Sum { index, view }, hider }
     }
 
-    /// The name of the file that the records begin, if they begin one.
+    /// The name of the new file, if these records start one.
     pub fn file_name(&self) -> Option<String> {
         match &self.kind {
             Kind::Group(head, _) => Some(head.file_name()),
@@ -43,9 +43,9 @@ impl Work {
         }
     }
 
-    /// The records have at least this many bytes. 0: not known.
+    /// A lower bound of the records' encoded size in bytes, or 0 if unknown.
     pub fn bytes_min(&self) -> u64 {
-        /// The keyspace's estimate counts up to this much more for each record.
+        /// The keyspace's size estimate exceeds the encoded size by at most this many bytes per record.
         const MORE: u64 = 48;
         let Kind::Group(_, replica) = &self.kind else { return 0 };
         let update = replica.update();
@@ -53,7 +53,7 @@ impl Work {
         keyspace.bytes_total().saturating_sub(MORE * keyspace.records() as u64)
     }
 
-    /// Makes the records and passes them on in pieces.
+    /// Encodes the records and passes them to `out` in chunks.
     pub fn write(self, out: &mut dyn FnMut(&[u8])) {
         let hider = self.hider.as_deref();
         match self.kind {
@@ -83,7 +83,7 @@ fn write_pieces(kind: u8, state: &impl Saved, hider: Option<&Hider>, out: &mut d
     writer.finish();
 }
 
-/// The checksum of a state. Large values count by their lengths.
+/// The checksum of a serialized state. Large values contribute only their length.
 pub fn sum_of(state: &impl Saved, values: Values<'_>) -> u32 {
     let mut sum = 0;
     let mut piece = |bytes: &[u8]| sum = crc32c::chain(sum, bytes);

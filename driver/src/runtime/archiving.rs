@@ -3,7 +3,7 @@ use detcd_archive::Store;
 use detcd_core::Span;
 use std::sync::Arc;
 
-/// Where and how a member archives.
+/// The object store that a member archives to, and its archive settings.
 #[derive(Clone)]
 pub struct Archiving {
     pub store: Arc<dyn Store>,
@@ -12,25 +12,26 @@ pub struct Archiving {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveSettings {
-    /// An entry waits this long for others to share its file.
+    /// How long entries are batched before they are uploaded as one file.
     pub interval: Span,
-    /// Every moment within this time stays restorable. None: nothing is removed.
+    /// Retention period: any point in time within it stays restorable. `None` keeps everything.
     pub keep: Option<Span>,
-    /// This member also uploads while another one leads.
+    /// Whether this member uploads even when it is not the leader.
     pub always: bool,
-    /// This member refuses to add others, because it restores itself if it loses its data.
+    /// Whether to refuse adding members, because this member restores itself from the archive if it loses its data.
     pub stays_alone: bool,
-    /// The newest entries stay in memory up to this size. They bridge a change of the leader or an outage of the store.
+    /// Bytes of recent entries to keep in memory, to bridge a leader change or an outage of the object store.
     pub buffer_bytes: u64,
-    /// A file is uploaded before its time once it has this size.
+    /// A file of entries is uploaded before `interval` has elapsed once it reaches this size.
     pub file_bytes: u64,
     pub part_bytes: usize,
-    /// A full copy is due after this time, or when the entries behind the last one exceed the state and `copy_bytes`.
+    /// A full copy is due after this time, or when the entries since the last copy are larger than both the state and
+    /// `copy_bytes`.
     pub copy_interval: Span,
     pub copy_bytes: u64,
-    /// Entries that are taken from the feed under one lock.
+    /// Maximum number of entries to take from the feed per lock acquisition.
     pub slice_entries: usize,
-    /// A member that stops waits this long for its last upload.
+    /// How long shutdown waits for the last upload.
     pub stop_timeout: Span,
 }
 

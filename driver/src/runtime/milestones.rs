@@ -1,27 +1,27 @@
-//! The inputs and effects of a turn that checkers of reads and membership changes need. Neither the network nor the
-//! disk shows them.
+//! Exposes the inputs and effects that the simulator's checkers of reads and membership changes need, and that cannot
+//! be observed on the network or the disk.
 use crate::Runtime;
 use detcd_core::{
     ClientError, Effect, Effects, Input, MemberChange, MemberId, Moment, Order, Replica, Reply, Ticket,
 };
 use detcd_proto::raftpb::{Message, MessageType};
 
-/// The first five are shown before their turn, in the order of its inputs. The others are shown after it, before its
-/// effects start.
+/// An event that is reported to checkers. The first five variants are reported before their turn, in input order. The
+/// rest are reported after the turn, before its effects are executed.
 #[derive(Clone, Copy, Debug)]
 pub enum Milestone<'a> {
     /// A request that needs a ReadIndex round arrives: a linearizable read, a lease renewal or TimeToLive.
     ReadArrived(Ticket),
     /// A peer's MsgReadIndex arrives.
     ReadIndexAsked(&'a Message),
-    /// A connection to this peer was made, by the member's clock.
+    /// A connection to this peer was established, at this time on the member's clock.
     Linked(MemberId, Moment),
     Lost(MemberId),
     ChangeAsked(Ticket, &'a MemberChange, Moment),
-    /// The turn that took a membership change has answered with this error, or has not refused it.
+    /// A turn has validated a membership change. Carries the error if the change was rejected.
     ChangeChecked(Ticket, Option<&'a ClientError>),
     ReadServed(Ticket),
-    /// A renewal is served. Unlike a read, it may pass committed entries that are still being applied.
+    /// A lease renewal is served. Unlike a read, it may overtake committed entries that are still being applied.
     RenewalServed(Ticket),
     /// A MsgReadIndexResp is about to be sent.
     ReadIndexTold(&'a Message),
@@ -29,7 +29,7 @@ pub enum Milestone<'a> {
     Configured,
 }
 
-/// Shows the milestones among the inputs of the next turn. Returns the tickets of its membership changes.
+/// Reports the milestones among the next turn's inputs. Returns the tickets of its membership changes.
 pub fn before_turn(rt: &impl Runtime, replica: &Replica, inputs: &[Input], now: Moment) -> Vec<Ticket> {
     let mut changes = Vec::new();
     for input in inputs {
@@ -53,7 +53,7 @@ pub fn before_turn(rt: &impl Runtime, replica: &Replica, inputs: &[Input], now: 
     changes
 }
 
-/// Shows the milestones among the effects of a turn that took these membership changes.
+/// Reports the milestones among a turn's effects. `changes` is the result of [`before_turn`].
 pub fn after_turn(rt: &impl Runtime, replica: &Replica, effects: &Effects, changes: &[Ticket]) {
     for effect in effects.iter() {
         let milestone = match effect {

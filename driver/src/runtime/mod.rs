@@ -1,5 +1,5 @@
-//! The ports: what a runtime supplies. A runtime makes no decisions. The `conformance` feature has a test suite for
-//! them.
+//! The traits that a runtime implements: clock, tasks, disk and network. A runtime makes no decisions. The
+//! `conformance` feature has a test suite for these traits.
 pub mod archiving;
 pub mod milestones;
 pub mod pipe;
@@ -27,9 +27,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     type Disk: Disk;
     type Net: Net;
 
-    /// Monotonic; the origin is arbitrary.
+    /// The current monotonic time. Its origin is arbitrary.
     fn now(&self) -> Moment;
-    /// Nanoseconds since 1970 by this machine's wall clock, for logs and tokens; never for order.
+    /// Wall-clock time in Unix nanoseconds, for logs and tokens. Never use it to order events.
     fn wall_nanos(&self) -> u64;
     /// A seed for a random generator. Called only while a member starts.
     fn entropy(&self) -> u64;
@@ -38,9 +38,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// The bcrypt hash, in text form (`$2a$…`), of a password of at most 72 bytes. Slow by design, and must not block
     /// other tasks. `cost`: 4 to 31.
     fn hash_password(&self, password: String, cost: u32) -> impl Future<Output = String> + Send;
-    /// False for a hash that is not bcrypt's. As slow as `hash_password`.
+    /// Verifies a password against a bcrypt hash; false if the hash is malformed. As slow as `hash_password`.
     fn check_password(&self, password: String, hash: Bytes) -> impl Future<Output = bool> + Send;
-    /// Never wakes early; returns at once for a moment that has passed.
+    /// Sleeps until `at` and never wakes early. Returns immediately if `at` has passed.
     fn sleep_until(&self, at: Moment) -> impl Future<Output = ()> + Send;
     /// Lets other tasks on this thread run, in the middle of long work.
     fn yield_now(&self) -> impl Future<Output = ()> + Send {
@@ -68,8 +68,8 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_consensus(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(name, task);
     }
-    /// Runs the task that takes the core's turns. The thread of the WAL writer may poll it too, but never makes it wait
-    /// for the disk.
+    /// Spawns the task that runs the core's turns. The WAL writer's thread may poll it too, but never makes it wait for
+    /// the disk.
     fn spawn_turns(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_consensus("turns", task);
     }
@@ -77,71 +77,74 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_wal_writer(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_pinned("log-writer", task);
     }
-    /// Like `spawn`, on one of a fixed number of low-priority worker threads. The task may wait for page faults. It
-    /// shares its thread with other jobs, so it yields between slices.
+    /// Like `spawn`, on a fixed pool of low-priority worker threads. The task may block on page faults. It shares its
+    /// thread with other jobs, so it must yield regularly.
     fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(name, task);
     }
-    /// Like `spawn`, but on a dedicated thread where there are threads: the task may block on the disk.
+    /// Like `spawn`, but on a dedicated thread if the runtime has threads, so the task may block on the disk.
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
-    /// Like `spawn_pinned`, for long work that lets other threads go first when the cores are busy.
+    /// Like `spawn_pinned`, but at a low scheduling priority, for long-running work.
     fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_pinned(name, task);
     }
     fn disk(&self) -> &Self::Disk;
     fn net(&self) -> &Self::Net;
     fn log(&self, level: Level, line: Line);
-    /// A log line that etcd prints and scripts wait for. Simulated runs do not record it.
+    /// Logs a line that etcd also prints and that scripts wait for. Simulated runs do not record it.
     fn announce(&self, _line: Line) {}
-    /// Notes when steps of the current call ended. Called on the task that serves the call, for logs and traces only.
+    /// Records when each phase of the current request ended. Called on the task that serves the request, for logs and
+    /// traces only.
     fn note_steps(&self, _ended: &[(Step, Moment)]) {}
-    /// Notes the records that the current call has visited, like `note_steps`. Also called while the call is dropped.
+    /// Records how many keyspace records the current request has visited, for logs and traces only. Also called when
+    /// the request is dropped.
     fn note_visited(&self, _records: usize) {}
-    /// Whether these bytes of a mapped file are known to be in the page cache. Never waits for the disk.
+    /// Whether these bytes of an mmapped file are known to be in the page cache. Never waits for the disk.
     fn is_resident(_mapped: &[u8]) -> bool {
         false
     }
-    /// Whether this thread may have had a major page fault since it last asked.
+    /// Whether this thread may have had a major page fault since its last call of this method.
     fn had_page_fault(&self) -> bool {
         true
     }
-    /// The memory of this process that the system cannot take back, in bytes, if that is known.
+    /// The bytes of this process's memory that the kernel cannot reclaim, if known.
     fn memory_used(&self) -> Option<u64> {
         None
     }
-    /// Whether a checker wants every step of Raft. Asked once, at the start.
+    /// Whether to report every Raft step to a checker. Called once, at startup.
     fn traces_raft(&self) -> bool {
         false
     }
-    /// Whether turns that ask for no other at once are repeated without inputs. That must change nothing: what they still
-    /// do would have waited for the next input. Asked only at the start; for simulation.
+    /// Simulator only: whether to run an empty turn after each turn that requests no immediate wake-up. The empty turn
+    /// must do nothing, since its work would otherwise have stalled until the next input. Called only at startup.
     fn repeats_turns(&self) -> bool {
         false
     }
-    /// Where to record the turns of this member's core, if that is wanted. Asked once, at the start.
+    /// Where to record the core's turns; `None` disables recording. Called once, at startup.
     fn recording(&self) -> Option<Recording> {
         None
     }
-    /// Where this member archives its entries, if that is wanted. Asked once, at the start.
+    /// Where to archive this member's entries; `None` disables archiving. Called once, at startup.
     fn archiving(&self) -> Option<Archiving> {
         None
     }
-    /// The steps of a turn, before its effects.
+    /// Reports the Raft steps of a turn, before its effects are executed.
     fn raft_stepped(&self, _steps: &[raft::trace::Step]) {}
-    /// A turn concerns a read or the membership; for checkers.
+    /// Reports an event that concerns a read or the membership to the simulator's checkers.
     fn reached(&self, _milestone: Milestone<'_>, _replica: &Replica) {}
-    /// Ends the process, because the member cannot go on safely, for example after a failed sync. Never returns.
+    /// Terminates the process because the member cannot continue safely, for example after a failed fsync. Never
+    /// returns.
     fn halt(&self, why: Fault) -> impl Future<Output = ()> + Send;
 }
 
-/// The steps of a call, in their order. A write has no `Confirm` and `Read`, a read no `Replicate` and `Apply`.
+/// The phases of a client request, in order. A write skips `Confirm` and `Read`; a read skips `Replicate` and `Apply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The complete request arrives.
     Receive,
     /// The request waits for the next turn of the core.
     Queue,
-    /// A quorum confirms the leader.
+    /// A quorum confirms the leader (ReadIndex).
     Confirm,
     /// The request is written to the log and committed.
     Replicate,
@@ -162,63 +165,63 @@ pub enum Level {
 #[derive(Debug)]
 pub struct Fault(pub String);
 
-/// The files of one member. Names are relative to its data directory, with `/` between folders.
+/// The files of one member. Paths are relative to its data directory and use `/` as the separator.
 ///
-/// Operations may block the thread: call them from pinned tasks and during start only.
+/// Operations may block the thread: call them only from pinned tasks and during startup.
 pub trait Disk: Send + Sync + 'static {
     type File: File;
-    /// Opens for reading and appending. Creates the file and its folders if they are missing.
+    /// Opens a file for reading and appending. Creates it and its parent directories if they are missing.
     ///
-    /// A log segment (`*.wal`) has one handle at a time. When it is opened again, zeros may follow what was appended.
+    /// A WAL segment (`*.wal`) has one handle at a time. When it is reopened, zeros may follow the appended data.
     fn open(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
-    /// The names of the files in a folder, ascending and without the folder. A missing folder is empty.
+    /// The sorted base names of the files in a directory. A missing directory counts as empty.
     fn list(&self, folder: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
-    /// Replaces `to` if it exists; its folder must exist. The new name is durable only after `sync_dir`.
+    /// Renames a file, replacing `to` if it exists. The target directory must exist. Durable only after `sync_dir`.
     fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + Send;
-    /// A missing file is `NotFound`.
+    /// Removes a file. Fails with `NotFound` if it is missing.
     fn remove(&self, name: &str) -> impl Future<Output = io::Result<()>> + Send;
-    /// After Ok, the names in this folder are durable. A missing folder is `NotFound`.
+    /// Fsyncs a directory, which makes its entries durable. Fails with `NotFound` if it is missing.
     fn sync_dir(&self, folder: &str) -> impl Future<Output = io::Result<()>> + Send;
-    /// The space in and around a directory. A missing directory is empty.
+    /// The disk usage of a directory and of its file system. A missing directory counts as empty.
     fn usage(&self, _folder: &str) -> io::Result<Usage> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
-/// Sizes are in bytes.
+/// The disk usage of a directory and of its file system, in bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
-    /// The file system, its size, and what this process may still write to it.
+    /// The file system's device ID. `total` is its size, and `free` the space available to this process.
     pub device: u64,
     pub total: u64,
     pub free: u64,
-    /// A tmpfs, whose files count for the memory limit.
+    /// Whether the file system is a tmpfs, whose files count toward the memory limit.
     pub is_in_memory: bool,
     pub files: Vec<(String, u64)>,
-    /// Files that were removed from the directory and are still open or mapped.
+    /// Total size of the files that were unlinked from the directory but are still open or mmapped.
     pub unlinked: u64,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
 pub trait File: Send + 'static {
     fn len(&mut self) -> impl Future<Output = io::Result<u64>> + Send;
-    /// Fewer than `len` bytes only at the end of the file.
+    /// Reads `len` bytes at `offset`. A short read happens only at the end of the file.
     fn read_at(&mut self, offset: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
     fn append(&mut self, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send;
-    /// Never makes the file longer.
+    /// Truncates the file to `len` bytes. Never extends it.
     fn truncate(&mut self, len: u64) -> impl Future<Output = io::Result<()>> + Send;
-    /// After Ok, all appends and truncations before the call are durable. A WAL segment that is no longer at its path is
-    /// `NotFound`.
+    /// Fsyncs the file: on success, all earlier appends and truncations are durable. Fails with `NotFound` for a WAL
+    /// segment that is no longer at its path.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
-    /// The whole file. The bytes that are read through it must not change any more. The system can drop its pages from memory and read them again.
-    /// The bytes outlive the handle and the file's name. If a page cannot be read later, the process ends as by
-    /// [`Runtime::halt`], before anything is made from it.
+    /// Mmaps the whole file. Bytes that are read through the mapping must not change afterwards: the kernel can evict
+    /// pages and read them again. The mapping stays valid after the file is closed or unlinked. If a page later cannot
+    /// be read, the process exits as with [`Runtime::halt`], before the page is used.
     ///
-    /// Errors: `Unsupported` where the system has no such memory or the file is better copied.
+    /// Errors: `Unsupported` if mmap is unavailable or the file is better copied.
     fn map(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
-    /// Like [`File::map`], but the system reads only the pages that are used, and none around them.
+    /// Like [`File::mmap`], but without the kernel's readahead.
     fn map_for_random_reads(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
@@ -227,39 +230,38 @@ pub trait File: Send + 'static {
 /// Links to peers. They may lose, repeat or reorder messages, but never alter them. A forwarded proposal (`MsgProp`)
 /// is never repeated: it would be proposed twice.
 pub trait Net: Send + Sync + 'static {
-    /// Replaces the set of peers: opens links to new ones and closes the others. Members in `removed` are refused, and
-    /// told that they were removed. An unknown member that connects is accepted until it is removed: a member that
-    /// replays an old log may not know the leader yet.
+    /// Replaces the set of peers: opens links to new peers and closes links to former peers. Members in `removed` are
+    /// refused, and told that they were removed. An unknown member that connects is accepted until it is removed: a
+    /// member that replays an old log may not know the leader yet.
     fn set_peers(&self, peers: &[Member], removed: &[MemberId]);
     /// Sends without waiting. Messages that cannot be sent, and messages to a member that is no peer, are dropped.
     fn send(&self, message: Box<raftpb::Message>);
     fn recv(&self) -> impl Future<Output = Arrival> + Send;
-    /// A request to a peer outside Raft: etcd's other paths on the peer port.
+    /// Sends a non-Raft request to a peer, on one of etcd's other HTTP paths of the peer port.
     fn call(
         &self,
         to: MemberId,
         call: PeerCall,
     ) -> impl Future<Output = Result<PeerAnswer, CallFailed>> + Send;
-    /// Streams `body` to the receiver of `message`. `skipped` tells the peer which part of the image is left out
-    /// because it has it. Returns the peer's acknowledgement, which may take long after the end of `body`. The stream
-    /// breaks if the future is dropped or `body` breaks. A stream is never altered, and never cut short without a
-    /// break.
+    /// Streams the snapshot `body` to the recipient of `message`. `skipped` is the image's prefix that the peer already
+    /// has. Returns the peer's ack, which may arrive long after the end of `body`. The stream breaks if the future is
+    /// dropped or `body` breaks. A stream is never altered or silently truncated.
     fn stream_to(
         &self,
         message: raftpb::Message,
         skipped: Beginning,
         body: PipeOut,
     ) -> impl Future<Output = Result<(), StreamFailed>> + Send;
-    /// The next stream that a peer has opened.
+    /// Waits for the next snapshot stream that a peer opens.
     fn next_stream(&self) -> impl Future<Output = Inbound> + Send;
 }
 
 pub struct Inbound {
     pub message: raftpb::Message,
-    /// The part of the image that the sender left out, because this member has it.
+    /// The image's prefix that the sender omitted, because this member already has it.
     pub skipped: Beginning,
     pub body: PipeOut,
-    /// The peer waits until this is sent.
+    /// The ack that the snapshot's sender waits for.
     pub ack: Ack,
 }
 
@@ -267,7 +269,7 @@ pub struct Inbound {
 pub enum StreamFailed {
     /// The peer rejected the stream, with this reason.
     Refused(String),
-    /// The peer may have received it or not.
+    /// The connection broke. The peer may or may not have received the snapshot.
     Broken,
 }
 
@@ -276,31 +278,31 @@ pub enum Arrival {
     Message(Box<raftpb::Message>),
     Linked(MemberId),
     Lost(MemberId),
-    /// The peer refuses this member, because it was removed from the cluster.
+    /// The peer refuses this member, because this member was removed from the cluster.
     Expelled(MemberId),
 }
 
-/// A request that [`Node::peer`](crate::Node::peer) answers.
+/// A non-Raft request between members, served by [`Node::peer`](crate::Node::peer).
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerCall {
     /// `POST /leases`
     KeepAlive(pb::LeaseKeepAliveRequest),
-    /// `POST /leases/batch`: renews these leases. etcd has no such path and answers 404.
+    /// `POST /leases/batch`: renews these leases. etcd has no such path and responds with 404.
     Renew(Vec<i64>),
     /// `POST /leases/internal`
     TimeToLive(leasepb::LeaseInternalRequest),
     /// `GET /version`
     Version,
-    /// `POST /members/promote/<id>`, with the token of the client that asked.
+    /// `POST /members/promote/<id>`, with the auth token of the requesting client.
     Promote { id: MemberId, token: Option<String> },
-    /// `GET /members/hashkv`, of all revisions up to this one; 0 is the newest.
+    /// `GET /members/hashkv`: hashes the keyspace up to `revision`; 0 means the latest.
     HashKv { revision: i64 },
     /// `GET /members`
     Members,
     /// `GET /downgrade/enabled`
     DowngradeEnabled,
-    /// `GET /raft/snapshot/draft/<term>-<index>`: the checksums of the part of this snapshot that a broken stream
-    /// left. etcd has no such path and answers 404.
+    /// `GET /raft/snapshot/draft/<term>-<index>`: the checksums of the partial snapshot that a broken stream left. etcd
+    /// has no such path and responds with 404.
     Draft { term: u64, index: u64 },
 }
 
@@ -319,7 +321,7 @@ pub enum PeerAnswer {
     Draft(Sums),
 }
 
-/// The answer to `GET /version`.
+/// The response to `GET /version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
     pub server: String,
@@ -331,19 +333,19 @@ pub struct Versions {
 pub enum CallFailed {
     /// The lease, the member or the partial snapshot is unknown (404).
     NotFound,
-    /// The member to promote is no learner, or has not caught up (412).
+    /// The member to promote is not a learner; for `NotReady`, it has not caught up (412).
     NotLearner,
     NotReady,
-    /// The revision is compacted, or not applied yet (400).
+    /// The revision is compacted; for `FutureRevision`, it is not applied yet (400).
     Compacted,
     FutureRevision,
     /// The revision is missing although the peer has applied every committed entry (400).
     RevisionLost,
     /// The peer did not catch up in time (408).
     TimedOut,
-    /// The peer does not lead, or its answer makes no sense.
+    /// The peer is not the leader, or its response is malformed.
     Refused,
-    /// No answer. The peer may have carried out the call or not.
+    /// No response arrived. The peer may or may not have executed the call.
     Unreachable,
 }
 

@@ -1,5 +1,5 @@
-//! A bounded byte stream between a task of the driver and one of the runtime. The reader can tell the end from a
-//! break. The reader answers with an [`Ack`].
+//! A bounded byte stream between a driver task and a runtime task. The reader can distinguish a clean end from a broken
+//! pipe, and responds with an [`Ack`].
 use bytes::Bytes;
 use detcd_core::ClientError;
 use std::{
@@ -9,14 +9,14 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The other side was dropped before the end.
+/// The other half of the pipe was dropped before the end of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broken;
 
-/// The writer. Dropping it breaks the stream; [`PipeIn::end`] ends it.
+/// The write half of a pipe. Dropping it breaks the stream; [`PipeWriter::finish`] closes it cleanly.
 pub struct PipeIn(Arc<Pipe>);
 
-/// The reader. Dropping it makes further writes fail.
+/// The read half of a pipe. Dropping it makes further writes fail.
 pub struct PipeOut(Arc<Pipe>);
 
 struct Pipe {
@@ -33,7 +33,7 @@ struct Inner {
     writer: Option<Waker>,
 }
 
-/// Holds at most `pieces_max` pieces.
+/// Creates a pipe that buffers at most `chunks_max` chunks.
 pub fn pipe(pieces_max: usize) -> (PipeIn, PipeOut) {
     let pipe = Arc::new(Pipe { pieces_max: pieces_max.max(1), inner: Mutex::default() });
     (PipeIn(pipe.clone()), PipeOut(pipe))
@@ -44,7 +44,7 @@ impl Pipe {
         self.inner.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Wakes the other side outside the lock.
+    /// Runs `update` under the lock, then wakes the waker that it returns outside the lock.
     fn change<T>(&self, change: impl FnOnce(&mut Inner) -> (T, Option<Waker>)) -> T {
         let (value, waker) = change(&mut self.lock());
         if let Some(waker) = waker {
@@ -55,7 +55,7 @@ impl Pipe {
 }
 
 impl PipeIn {
-    /// Waits until the pipe has room.
+    /// Writes a chunk, waiting while the pipe is full.
     pub async fn push(&self, piece: Bytes) -> Result<(), Broken> {
         let mut piece = Some(piece);
         poll_fn(|cx| {
@@ -92,7 +92,7 @@ impl Drop for PipeIn {
 }
 
 impl PipeOut {
-    /// The next piece, or None at the end. Pieces written before a break arrive before it is reported.
+    /// The next chunk, or `None` at the end. Buffered chunks are delivered before a broken pipe is reported.
     pub async fn pull(&mut self) -> Result<Option<Bytes>, Broken> {
         poll_fn(|cx| self.poll_pull(cx)).await
     }
@@ -122,7 +122,7 @@ impl Drop for PipeOut {
     }
 }
 
-/// The reader's answer to a stream, sent once. Dropping it means that the stream was not accepted.
+/// The reader's one-shot acknowledgement of a stream. Dropping it rejects the stream.
 pub struct Ack(PipeIn);
 
 pub struct AckReceiver(PipeOut);
@@ -133,10 +133,10 @@ pub fn ack() -> (Ack, AckReceiver) {
 }
 
 impl Ack {
-    /// The stream was accepted, or the reason why not, in one line.
+    /// Accepts the stream, or rejects it with a one-line reason.
     pub async fn send(self, result: Result<(), String>) {
         if let Err(why) = result {
-            // The sender may have gone.
+            // The stream's sender may have stopped waiting for the ack.
             self.0.push(Bytes::from(why)).await.ok();
         }
         self.0.end();

@@ -1,4 +1,4 @@
-//! Changes files and directories durably. Errors are texts for the operator.
+//! Durable operations on files and directories. Errors are messages for the operator.
 use super::{Access, FileSystem, FileType, Metadata, OpenFile, text::describe};
 use crate::Level;
 use detcd_core::{
@@ -12,16 +12,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Bytes per write.
+/// Bytes per write when an image is written to a file.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A file system, and the log that tells what was done to it.
+/// A file system, with a logger for the operations performed on it.
 #[derive(Clone, Copy)]
 pub struct Files<'a> {
     pub system: &'a dyn FileSystem,
     pub log: &'a (dyn Fn(Level, &Line) + Sync),
     pub bugs: SeededBugs,
-    /// A state that does not fit is refused.
+    /// Returns the memory budget. Loading a state that exceeds it fails.
     pub memory: &'a (dyn Fn() -> Option<MemoryBudget> + Sync),
 }
 
@@ -58,14 +58,14 @@ impl Files<'_> {
         self.lstat(path.as_ref()).is_ok_and(|facts| facts.kind == FileType::Symlink)
     }
 
-    /// The names in a directory, ascending.
+    /// The names of a directory's entries, sorted.
     pub fn names(self, folder: &Path) -> Result<Vec<String>, String> {
         let mut names = self.list(folder).map_err(|error| describe("open", folder, &error))?;
         names.sort();
         Ok(names)
     }
 
-    /// Like [`Files::names`], but a missing directory has no files.
+    /// Like [`Files::list_sorted`], but a missing directory counts as empty.
     pub fn names_if_any(self, folder: &Path) -> Result<Vec<String>, String> {
         match self.stat(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -82,7 +82,7 @@ impl Files<'_> {
         self.list(folder).is_ok_and(|names| names == ["lost+found"])
     }
 
-    /// Returns `base`, or `base.2` and so on if it exists.
+    /// The first unused path in `dir` among `base`, `base.2`, `base.3` and so on.
     pub fn free_name(self, folder: &Path, base: &str) -> PathBuf {
         let mut path = folder.join(base);
         let mut number = 2;
@@ -97,11 +97,12 @@ impl Files<'_> {
     pub fn make_folder(self, folder: &Path) -> Result<(), String> {
         let parent = parent_of(folder);
         if self.is_dir(folder) || parent == folder {
-            // The process that made it may have died before it synced. Others may own the parent, or it may be read-only.
+            // The directory's creator may have died before its fsync. Errors are ignored: the parent may be read-only
+            // or belong to another user.
             self.sync_dir(parent).ok();
             return Ok(());
         }
-        // If the parent is a file, the error below says so.
+        // If the parent is a regular file, let `mkdir` below report the error.
         if !self.exists(parent) || self.is_dir(parent) {
             self.make_folder(parent)?;
         }
@@ -121,24 +122,24 @@ impl Files<'_> {
         self.sync_dir(folder).map_err(|error| describe("sync", folder, &error))
     }
 
-    /// Renames durably.
+    /// Renames a file or directory, and fsyncs both parent directories.
     pub fn move_to(self, from: &Path, to: &Path) -> Result<(), String> {
         self.rename(from, to).map_err(|error| describe("rename", from, &error))?;
         self.sync_folder(parent_of(to))?;
         if from.parent() == to.parent() { Ok(()) } else { self.sync_folder(parent_of(from)) }
     }
 
-    /// A missing file is no error.
+    /// Removes a file if it exists.
     pub fn remove_file(self, path: &Path) -> Result<(), String> {
         removed(path, self.unlink(path))
     }
 
-    /// Removes an empty directory. A missing one is no error.
+    /// Removes an empty directory if it exists.
     pub fn remove_folder(self, path: &Path) -> Result<(), String> {
         removed(path, self.rmdir(path))
     }
 
-    /// Removes a directory with its content, and follows no symbolic link. A missing one is no error.
+    /// Removes a directory recursively if it exists. Does not follow symlinks.
     pub fn remove_all(self, path: &Path) -> Result<(), String> {
         if !self.lstat(path).is_ok_and(|facts| facts.kind == FileType::Directory) {
             return self.remove_file(path);
@@ -147,14 +148,14 @@ impl Files<'_> {
         self.remove_folder(path)
     }
 
-    /// Creates an empty file whose name is all that it says, durably.
+    /// Durably creates an empty marker file.
     pub fn mark(self, path: &Path) -> Result<(), String> {
         let made = self.open(path, Access::Truncate).and_then(|file| file.sync());
         made.map_err(|error| describe("create", path, &error))?;
         self.sync_folder(parent_of(path))
     }
 
-    /// Creates a file atomically. The caller syncs its directory.
+    /// Creates a file atomically. The caller fsyncs its directory.
     pub fn write(self, path: &Path, bytes: &[u8]) -> Result<(), String> {
         self.write_by(path, |file| file.append(bytes))
     }
@@ -170,7 +171,7 @@ impl Files<'_> {
         self.write(sums_path, &sums.finish().encode())
     }
 
-    /// Writes an image piece by piece. `observe` gets each piece, to compute checksums.
+    /// Writes an image in chunks. `observe` gets each chunk, to compute checksums.
     pub fn append_image(
         file: &mut dyn OpenFile,
         mut image: Image,
@@ -199,14 +200,14 @@ impl Files<'_> {
             self.rename(&draft, path)
         };
         filled().map_err(|error| {
-            // The error matters more than a leftover file.
+            // Best-effort cleanup: the write error is the one to report.
             self.unlink(&draft).ok();
             describe("write", path, &error)
         })
     }
 }
 
-/// The temporary name of a file.
+/// The path under which a file is written before it is renamed to `path`.
 pub fn draft_of(path: &Path) -> PathBuf {
     let mut draft = OsString::from(path);
     draft.push(".tmp");

@@ -1,16 +1,16 @@
-//! Forcing a new one-member cluster from the data of the last member.
+//! Forces a new single-member cluster from the data of the last surviving member.
 //!
-//! `--force-new-cluster` does so at every start, as in etcd. `--force-new-cluster-once` does so at the first start that has
-//! it, because a flag stays in a unit file longer than anyone remembers: members that have joined since must not be
-//! removed by a restart. A file in the data directory says that it has acted, until a start without either flag.
+//! `--force-new-cluster` does so at every start, as in etcd. `--force-new-cluster-once` does so only at the first start
+//! with the flag: flags get forgotten in unit files, and a restart must not remove members that have joined since. A
+//! marker file in the data directory records that the flag took effect, until a start without either flag.
 use super::{Access, Files, Host, files::parent_of};
 use crate::Level;
 use detcd_core::{Line, SeededBug, Span};
 use std::path::{Path, PathBuf};
 
-/// The file that notes a forced cluster, relative to the data directory. etcd ignores it.
+/// The marker file of a forced cluster, relative to the data directory. etcd ignores it.
 pub(super) const MARK: &str = "member/forced-new-cluster";
-/// Pause before another attempt to write the file.
+/// Delay between attempts to write the marker file.
 const RETRY: Span = Span::secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Forcing {
     mark: PathBuf,
     /// Whether this start forces a new cluster.
     pub is_due: bool,
-    /// Whether the file has to be written before clients are served, who could add members.
+    /// Whether the marker file must still be written. That must precede serving clients, which could add members.
     is_unmarked: bool,
 }
 
@@ -38,7 +38,8 @@ impl Forcing {
         match force {
             Force::Never if has_acted => fs.remove_file(&mark)?,
             Force::Never => {}
-            // A later start must not take the cluster that this member joins for a lost one.
+            // Write the marker now, so that a later start does not remove the members of the cluster that this member
+            // joins.
             _ if !has_data => write(fs, &mark)?,
             Force::Always if has_acted => {
                 let line = Line::new(
@@ -61,7 +62,8 @@ impl Forcing {
         Ok(Forcing { mark, is_due, is_unmarked: is_due && !has_acted })
     }
 
-    /// Writes the mark. Call it when the new cluster is on the disk, and before clients are served.
+    /// Writes the marker file, retrying until it succeeds. Call this once the new cluster is durable, and before
+    /// serving clients.
     pub async fn acted(&self, fs: Files<'_>, host: &dyn Host) {
         if !self.is_unmarked {
             return;

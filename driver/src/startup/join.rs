@@ -1,4 +1,4 @@
-//! Joining an existing cluster: finds this member's ID in it and checks versions. Errors have etcd's texts.
+//! Joins an existing cluster: finds this member's ID in it and checks versions. Error messages match etcd's.
 use super::{Asker, Host, Remote};
 use crate::Versions;
 use detcd_core::{
@@ -12,24 +12,24 @@ use futures_util::{
 };
 use std::path::Path;
 
-/// How long the other peers get after the first member list. That one may be from a member that lags.
+/// How long to wait for more member lists after the first, which may come from a lagging member.
 pub const LATE_ANSWERS: Span = Span::millis(100);
 
 /// A failed lookup of a peer's name is retried for 30 s, as in etcd: an orchestrator can publish the name after the start.
 const RESOLVE_RETRY: Span = Span::secs(1);
 const RESOLVE_RETRIES: usize = 30;
 
-/// The flags do not fit the cluster.
+/// A mismatch between `--initial-cluster` and the running cluster's members.
 #[derive(Debug, PartialEq, Eq)]
 struct Mismatch {
     why: String,
     is_lookup_failed: bool,
 }
 
-/// The flags of a member that has no WAL.
+/// The bootstrap flags of a member that has no WAL yet.
 pub struct Joining {
     pub name: String,
-    /// `--initial-cluster`, with this member.
+    /// The members in `--initial-cluster`, including this member.
     pub listed: Vec<Member>,
     /// `--initial-cluster-state=new`
     pub is_new: bool,
@@ -116,7 +116,7 @@ impl Joining {
             let resolves_alike = |local: &&Member| {
                 are_same(&local.peer_urls, &member.peer_urls).map_err(|why| error = Some(why)) == Ok(true)
             };
-            // Equal texts need no lookup, which could be slow.
+            // Compare the URLs as strings first, to avoid a slow DNS lookup.
             let equal = listed.iter().find(|local| local.peer_urls == member.peer_urls);
             let Some(local) = equal.or_else(|| listed.iter().find(resolves_alike)) else {
                 let (id, urls, last) =
@@ -130,12 +130,13 @@ impl Joining {
                 me = Some(member.id);
             }
         }
-        // Two members can match the same entry.
+        // This member can remain unmatched, because two cluster members can match the same `--initial-cluster` entry.
         me.ok_or_else(|| mismatch(format!("PeerURLs: no match found for local member {:?}", self.name)))
     }
 }
 
-/// Asks all URLs for the member list. Returns the first, and those that arrive soon after it. Errors have etcd's texts.
+/// Requests the member list from all URLs. Returns the first list, and the lists that arrive soon after it. Error
+/// messages match etcd's.
 async fn member_lists(
     host: &dyn Host,
     urls: &[String],
@@ -164,8 +165,8 @@ async fn member_lists(
     }
 }
 
-/// Fails if any peer knows client URLs of this member. The member has published them through its WAL then, and without that
-/// WAL it has lost its votes and entries.
+/// Fails if any peer knows this member's client URLs. The member has then published them through its WAL, so starting
+/// without a WAL means that it has lost its votes and entries.
 fn reject_lost(me: MemberId, first: &Remote, later: &[Remote], data_dir: &Path) -> Result<(), String> {
     for remote in [first].into_iter().chain(later) {
         if let Some(lost) =
@@ -198,8 +199,8 @@ fn others_of(remote: &Remote, me: MemberId) -> Vec<Member> {
     remote.members.iter().filter(|member| member.id != me).cloned().collect()
 }
 
-/// Rejects a cluster with members that detcd does not support. For members that do not answer, the cluster version counts,
-/// unless it is still the minimum, which only means that it is undecided.
+/// Rejects a cluster with members that are too old for detcd. Unreachable members are judged by the cluster version,
+/// unless that is still the minimum, which only means that it is undecided.
 fn reject_old_members(others: usize, versions: &[(MemberId, Versions)]) -> Result<(), String> {
     for (member, version) in versions {
         let is_old = |version: &str| Version::parse(version).is_some_and(|version| version < PEER_MIN);

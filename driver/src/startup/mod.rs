@@ -1,9 +1,9 @@
-//! The steps before a member runs: `--wal-dir`, `--archive-restore`, the import of etcd's data, joining a cluster, and the
-//! mark of a forced cluster. `etcdutl` restores and imports with the same code.
+//! The steps before a member runs: `--wal-dir`, `--archive-restore`, the import of etcd's data, joining a cluster, and
+//! the forced-cluster marker. `etcdutl` restores and imports with the same code.
 //!
-//! A server calls [`prepare`], opens its peer port, and calls [`admit`]. It then starts the member, calls [`lock_backend`], and
-//! serves clients after [`Forcing::acted`]. The process may die or lose power between any two file operations: the next start
-//! with the same flags completes or repeats the step.
+//! A server calls [`prepare`], opens its peer port, and calls [`resolve_identity`]. It then starts the member, calls
+//! [`lock_backend`], and serves clients after [`ForceNewCluster::persist_marker`]. The process may die or lose power
+//! between any two file operations: the next start with the same flags completes or repeats the step.
 mod files;
 mod forcing;
 pub mod import;
@@ -34,7 +34,7 @@ pub struct Flags<'a> {
     pub wal_dir: Option<&'a Path>,
     pub archive_restore: Option<&'a ArchiveRestore>,
     pub force: Force,
-    /// The advertised peer URLs, for the commands that errors suggest.
+    /// The advertised peer URLs, used in the commands that error messages suggest.
     pub peer_urls: &'a [String],
 }
 
@@ -49,13 +49,14 @@ impl Flags<'_> {
 /// A data directory on which a member can start.
 pub struct Prepared<D> {
     pub disk: D,
-    /// The member and cluster of the WAL; `None` if there is none yet.
+    /// The member and cluster IDs stored in the WAL; `None` if there is no WAL yet.
     pub owner: Option<(MemberId, ClusterId)>,
-    /// See [`lock_backend`].
+    /// The locked backend file, if it exists; see [`lock_backend`].
     pub backend: Option<Box<dyn OpenFile>>,
 }
 
-/// Brings the data directory into the form that the member reads. `lock` waits for the directory's lock.
+/// Prepares the data directory for recovery: restores, imports and links the WAL as needed. `lock` waits for the
+/// directory's lock.
 pub async fn prepare<D: Disk>(
     fs: Files<'_>,
     host: &dyn Host,
@@ -63,7 +64,7 @@ pub async fn prepare<D: Disk>(
     lock: impl Future<Output = Result<D, String>>,
 ) -> Result<Prepared<D>, String> {
     let Flags { data_dir, wal_dir, .. } = flags;
-    // Even the attempt to lock a directory changes the folders that it links to.
+    // Check first: even an attempt to lock the data directory modifies the directories that it links to.
     let is_copy = wal_dir::check(fs, data_dir, wal_dir)?;
     fs.make_folder(data_dir).map_err(|why| format!("cannot access data directory: {why}"))?;
     let disk = lock.await?;
@@ -76,14 +77,15 @@ pub async fn prepare<D: Disk>(
     Ok(Prepared { disk, owner, backend })
 }
 
-/// How a member takes part in its cluster.
+/// A starting member's identity, and whether it forces a new cluster.
 pub struct Admitted {
-    /// `None` for a member of a new cluster.
+    /// The member and cluster IDs; `None` when bootstrapping a new cluster.
     pub identity: Option<(MemberId, ClusterId)>,
     pub forcing: Forcing,
 }
 
-/// Finds the identity of the member. `joining` is for a member without a WAL, unless it is known to found a cluster.
+/// Determines the member's identity, from its WAL or from its peers. Pass `joining` for a member without a WAL, unless
+/// it is known to bootstrap a new cluster.
 pub async fn admit(
     fs: Files<'_>,
     host: &dyn Host,
@@ -119,7 +121,7 @@ pub fn lock_backend(
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             return Err(format!("{} is in use by another process", path.display()));
         }
-        // The locks of the WAL segments, which are of another kind, keep a second server out.
+        // Not fatal: the WAL segments use another kind of lock, which keeps a second server out.
         Err(error) => {
             let line = Line::new("the file system cannot lock this file").text("path", path.display());
             fs.log(Level::Warn, line.text("error", error));

@@ -1,5 +1,5 @@
-//! The ports of start-up. They are apart from [`Runtime`](crate::Runtime), which needs a member's identity and a locked data
-//! directory; start-up provides those.
+//! The traits through which startup reaches the file system, clock and network. They are separate from
+//! [`Runtime`](crate::Runtime), which needs the member identity and the locked data directory that startup produces.
 use crate::Versions;
 use bytes::Bytes;
 use detcd_archive::Scratch;
@@ -10,13 +10,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// POSIX file operations, by path. They block. New files and directories are for their owner only.
+/// Blocking POSIX file operations, by path. New files and directories are accessible only to their owner.
 ///
-/// A file's content is durable after [`OpenFile::sync`], and a change of names after [`FileSystem::sync_dir`].
+/// A file's content is durable after [`OpenFile::sync`], and directory entries after [`FileSystem::sync_dir`].
 pub trait FileSystem: Sync {
-    /// Follows symbolic links.
+    /// Returns a file's metadata, following symlinks.
     fn stat(&self, path: &Path) -> io::Result<Metadata>;
-    /// Does not follow a symbolic link at the end of the path.
+    /// Like `stat`, but does not follow a symlink in the last path component.
     fn lstat(&self, path: &Path) -> io::Result<Metadata>;
     fn realpath(&self, path: &Path) -> io::Result<PathBuf>;
     fn read_link(&self, link: &Path) -> io::Result<PathBuf>;
@@ -25,16 +25,16 @@ pub trait FileSystem: Sync {
     fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
     fn mkdir(&self, path: &Path) -> io::Result<()>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Swaps two names atomically. Not every file system can.
+    /// Swaps two paths atomically. Not every file system supports this.
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()>;
     fn unlink(&self, path: &Path) -> io::Result<()>;
-    /// The directory must be empty.
+    /// Removes a directory, which must be empty.
     fn rmdir(&self, path: &Path) -> io::Result<()>;
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>>;
     /// The bytes that this process may still write to the file system of a directory.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
-    /// Files without names, on the file system of a directory.
+    /// Provides anonymous temporary files on the file system of `directory`.
     fn scratch(&self, directory: &Path, memory: Option<MemoryBudget>) -> io::Result<Box<dyn Scratch>>;
 }
 
@@ -59,7 +59,7 @@ pub trait OpenFile: Send + Sync {
     ///
     /// Errors: `WouldBlock` if another process has it; any other if the file system cannot lock.
     fn try_lock(&self) -> io::Result<()>;
-    /// See [`File::map`](crate::File::map).
+    /// Mmaps the whole file; see [`File::mmap`](crate::File::mmap).
     fn map(&self) -> io::Result<Bytes>;
 }
 
@@ -70,30 +70,30 @@ pub enum FileType {
     Symlink,
 }
 
-/// Times are nanoseconds since 1970.
+/// A file's metadata. Timestamps are Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     pub kind: FileType,
     pub len: u64,
     pub device: u64,
     pub inode: u64,
-    /// Not every file system records it.
+    /// The file's birth time, if the file system records it.
     pub born: Option<u64>,
     pub modified: u64,
-    /// The last change of the inode, which a rename is too.
+    /// The inode's change time (ctime), which a rename also updates.
     pub changed: u64,
 }
 
 /// The clock and the network of a member that has no identity yet.
 pub trait Host: Sync {
-    /// Milliseconds since 1970.
+    /// Wall-clock time in Unix milliseconds.
     fn wall_ms(&self) -> u64;
-    /// Such a time for the operator, in the machine's time zone.
+    /// Formats Unix milliseconds for the operator, in the local time zone.
     fn format_time(&self, ms: u64) -> String;
     fn sleep(&self, span: Span) -> BoxFuture<'_, ()>;
     /// `GET /members` at a peer URL. `None` if there is no usable response.
     fn members<'a>(&'a self, url: &'a str, asker: Asker) -> BoxFuture<'a, Option<Remote>>;
-    /// `GET /version`, of each member that responds.
+    /// Sends `GET /version` to each member. Omits members that do not respond.
     fn versions<'a>(
         &'a self,
         members: &'a [Member],
@@ -107,21 +107,22 @@ pub trait Host: Sync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     pub cluster: ClusterId,
-    /// Ascending by ID.
+    /// The cluster's members, sorted by ID.
     pub members: Vec<Member>,
 }
 
-/// The role of the member that asks. It decides how long to wait for peers that are still starting.
+/// The role of a starting member that queries its peers. It determines how long to wait for peers that are still
+/// starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asker {
-    /// A member of a new cluster. Usually there is no answer, because the others are starting, too.
+    /// A member of a new cluster. It usually gets no response, because its peers are starting too.
     Founder,
-    /// A member that joins a cluster. It needs an answer.
+    /// A member that joins an existing cluster. It cannot start without a response.
     Joiner,
 }
 
 impl Asker {
-    /// The timeout for asking `peers` peers. It grows as in etcd, which asks them one after the other.
+    /// The timeout for querying `peers` peers. It is linear in their number, because etcd queries them sequentially.
     pub fn wait_max(self, peers: usize) -> Span {
         let each = match self {
             Asker::Founder => 1,

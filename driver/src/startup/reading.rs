@@ -1,4 +1,4 @@
-//! Reads the checkpoints and the WAL of a member that does not run.
+//! Reads the checkpoints and the WAL of a stopped member.
 use super::{Access, Files, OpenFile, text::describe};
 use detcd_core::{
     SeededBugs, View,
@@ -28,7 +28,8 @@ impl Files<'_> {
         self.refuse_excess(excess, &loaded.view).map(|()| loaded)
     }
 
-    /// The outer error is damage, the inner one a lack of memory.
+    /// Loads and inspects a backend file. The outer error means that it is unreadable, the inner error that it exceeds
+    /// the memory budget.
     pub fn inspect(self, path: &Path) -> Result<Result<Inspected, String>, String> {
         let mut inspector = self.walk_state(path, Inspector::new)?;
         let (excess, found) = (inspector.excess(), inspector.finish().map_err(|damage| damage.to_string())?);
@@ -42,7 +43,7 @@ impl Files<'_> {
     ) -> Result<Walk<S>, String> {
         let ((file, len), memory) = (self.open_with_len(path)?, (self.memory)());
         let mut walk = new(len).within(memory.map(|budget| budget.for_loading()));
-        // The values of a large file may not fit into memory.
+        // Mmap a large file, because its values may not fit in memory.
         if (len >= COLD_FROM_BYTES || memory.is_some_and(|budget| len >= budget.hot))
             && let Ok(image) = file.map()
         {
@@ -61,13 +62,13 @@ impl Files<'_> {
         feed(Locator::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
     }
 
-    /// Whether there is a non-empty backend file. That of a running or crashed detcd is empty.
+    /// Whether there is a non-empty backend file. A running or crashed detcd has an empty one.
     pub fn has_backend(self, snaps: &Path) -> bool {
         self.metadata(snaps.join(snap::BACKEND)).is_ok_and(|facts| facts.len > 0)
     }
 
-    /// Whether a backend file is the copy of its state that detcd wrote at a clean stop. The member does not need that copy.
-    /// It may be damaged. Checksums that are left over from before etcd ran do not count: etcd commits a transaction.
+    /// Whether a backend file is the redundant copy of the state that detcd wrote at a clean shutdown. The content is
+    /// not verified. If etcd has run since, it has committed a transaction, so leftover checksums do not count.
     pub fn is_stop_copy(self, backend: &Path) -> bool {
         self.check_blocks(backend, &Files::sums_of(backend), 0).is_ok()
             && !self.locate(backend).is_ok_and(|located| located.is_changed)
@@ -109,7 +110,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// The segments of a WAL, ascending. A missing folder has none.
+    /// The segments of a WAL, in order. A missing directory counts as empty.
     pub fn segments(self, folder: &Path) -> Result<Vec<SegmentName>, String> {
         Ok(self.names_if_any(folder)?.iter().filter_map(|name| SegmentName::parse(name)).collect())
     }
@@ -127,7 +128,7 @@ impl Files<'_> {
         for segment in whole {
             let path = folder.join(segment.file_name());
             let is_last = whole.last() == Some(segment);
-            // The log may not fit into memory.
+            // Prefer mmap, because the WAL may not fit in memory.
             let file = self.open(&path, Access::Read).ok();
             let bytes = match file.and_then(|file| file.map().ok()) {
                 Some(mapped) => mapped,
@@ -145,7 +146,7 @@ impl Files<'_> {
     }
 }
 
-/// Feeds the parts of a file that a walk asks for.
+/// Drives a walk over a bbolt file to its end, reading each byte range that it requests.
 fn feed<S: Sink>(mut walk: Walk<S>, file: &dyn OpenFile) -> Result<Walk<S>, String> {
     let mut buffer = Vec::new();
     while let Some((offset, len)) = walk.wants() {

@@ -8,7 +8,7 @@ use detcd_core::{
 };
 use std::path::Path;
 
-/// The revisions that a restore skips: more than the old cluster can have created after the snapshot.
+/// The number of revisions that a restore skips: more than the old cluster can have created after the snapshot.
 pub const SKIP: i64 = 1_000_000_000;
 
 /// Fails unless a tool may create a member in `data_dir`.
@@ -19,7 +19,7 @@ pub fn require_empty(fs: Files, data_dir: &Path) -> Result<(), String> {
     Err(format!("data-dir {:?} not empty or could not be read", data_dir.display().to_string()))
 }
 
-/// Fails unless a restore may write to these folders.
+/// Fails unless a restore may write to this data directory and WAL directory.
 pub fn check(fs: Files, data_dir: &Path, wals: &Path) -> Result<(), String> {
     require_empty(fs, data_dir)?;
     if fs.exists(wals) && !fs.is_new_volume(wals) {
@@ -28,7 +28,7 @@ pub fn check(fs: Files, data_dir: &Path, wals: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes a data directory, with its WAL in the folder `wals`.
+/// Writes a data directory, with its WAL in `wal_path`.
 pub fn write(fs: Files, member: MemberFiles, data_dir: &Path, wals: &Path) -> Result<(), String> {
     if fs.bugs.has(SeededBug::RestoreWritesWalFirst) {
         fs.make_folder(&data_dir.join("member"))?;
@@ -37,13 +37,13 @@ pub fn write(fs: Files, member: MemberFiles, data_dir: &Path, wals: &Path) -> Re
     write_state(fs, member, &data_dir.join(snap::FOLDER))?.write(fs, data_dir, wals)
 }
 
-/// The log that is still to be written. It comes last: a folder without a log is not a member yet.
+/// A WAL segment that is yet to be written. It is written last: a directory without a WAL does not count as a member.
 pub(super) struct Log(SegmentName, Bytes);
 
-/// Writes the state into the folder `snaps`.
+/// Writes the backend file and the `.snap` file to `snap_dir`.
 pub(super) fn write_state(fs: Files, member: MemberFiles, snaps: &Path) -> Result<Log, String> {
     fs.make_folder(snaps)?;
-    // etcd's name for the file, so that etcd can start on the directory as well.
+    // Use etcd's file name, so that etcd can start on the directory as well.
     fs.write_image(&snaps.join(snap::BACKEND), Image::new(member.view, &member.log_position))?;
     let (name, bytes) = member.snap;
     fs.write(&snaps.join(name), &bytes)?;
@@ -52,12 +52,12 @@ pub(super) fn write_state(fs: Files, member: MemberFiles, snaps: &Path) -> Resul
 }
 
 impl Log {
-    /// Writes the log into the folder `wals`, for the member whose state is in `data_dir`.
+    /// Writes the WAL to the directory `wal_path`, for the member whose state is in `data_dir`.
     pub fn write(self, fs: Files, data_dir: &Path, wals: &Path) -> Result<(), String> {
         fs.make_folder(wals)?;
         fs.write(&wals.join(self.0.file_name()), &self.1)?;
         fs.sync_folder(wals)?;
-        // With the link, a start without `--wal-dir` finds the log, and a start with another log fails.
+        // With the symlink, a start without `--wal-dir` finds the WAL, and a start with a different WAL fails.
         wal_dir::link_restored(fs, data_dir, wals)
     }
 }

@@ -1,6 +1,6 @@
-//! `--archive-restore`: the only member of a cluster has lost its data, and begins with the newest state of its archive.
+//! `--archive-restore`: the only member of a cluster has lost its data, and restores the newest state in its archive.
 //!
-//! It starts empty only if the store answers and holds no archive at all. Any doubt ends the start.
+//! The member starts empty only if the object store responds and holds no archive at all. In any doubt, startup fails.
 use super::{
     Files, Host, restored,
     text::{describe, shell_word},
@@ -17,13 +17,14 @@ use detcd_core::{
 };
 use std::{path::Path, sync::Arc};
 
-/// The folder for the state until it is complete.
+/// The temporary directory that holds the restored state until it is complete.
 const WORK: &str = "restore.tmp";
-/// A file beside the state until the WAL is written too. Its prefix is that of drafts, which a starting member removes.
+/// A marker file that stays beside the restored state until the WAL is written too. It has the prefix of temporary
+/// files, so a starting member removes it.
 const MARKER: &str = "tmp.restoring";
-/// An uploader's time for one upload, besides its interval.
+/// Time allowed for one archive upload, in addition to the upload interval.
 const UPLOAD_MS: u64 = 2_000;
-/// More revisions than a member makes in a millisecond.
+/// An upper bound of the revisions that a member creates per millisecond.
 const REVISIONS_PER_MS: i64 = 1_000;
 
 /// The archive from which a member without data restores itself.
@@ -33,11 +34,12 @@ pub struct ArchiveRestore {
     pub location: String,
     /// The time between two uploads.
     pub interval: Span,
-    /// The only member of the new cluster. Flags that found none matter only if there is no data.
+    /// The only member of the new cluster, or the error in the flags. The error is reported only if the member has no
+    /// data.
     pub members: Result<Vec<Member>, String>,
 }
 
-/// Whether the state in a data directory is that of a restore which may not have written its WAL.
+/// Whether the data directory holds an interrupted restore, which may not have written its WAL.
 pub fn is_unfinished(fs: Files, data_dir: &Path) -> bool {
     fs.exists(data_dir.join(snap::FOLDER).join(MARKER))
 }
@@ -74,7 +76,8 @@ pub async fn restore_if_empty(
         return Ok(());
     };
     let Restored { view, log_position, point, highest_revision, .. } = state;
-    // The skip grows with the time. A member that loses its data again before its first upload must not repeat revisions.
+    // The revision bump grows with elapsed time, so that a member that loses its data again before its first upload
+    // does not reuse revisions.
     let elapsed_ms = i64::try_from(host.wall_ms().saturating_sub(point.time)).unwrap_or(i64::MAX);
     let skip = elapsed_ms.saturating_mul(REVISIONS_PER_MS).saturating_add(restored::SKIP);
     let skip = skip.saturating_add(highest_revision - point.revision);
@@ -97,7 +100,7 @@ pub async fn restore_if_empty(
     Ok(())
 }
 
-/// The newest state of this member's cluster; None if the archive is empty.
+/// Restores the newest archived state of this member's cluster; `None` if the archive is empty.
 async fn newest(
     fs: Files<'_>,
     host: &dyn Host,
@@ -137,7 +140,7 @@ async fn newest(
     Ok(Some(state))
 }
 
-/// Fails if the archive still grows: this member then runs elsewhere, for example on a node that is cut off.
+/// Fails if the archive is still growing: this member then runs elsewhere, for example on a partitioned node.
 async fn require_silence(
     fs: Files<'_>,
     host: &dyn Host,

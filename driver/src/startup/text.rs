@@ -1,4 +1,4 @@
-//! Formats the parts of errors: paths and sizes as etcd does, and words of commands.
+//! Formatting for error messages: paths and sizes as in etcd, and shell quoting.
 use std::{io, path::Path};
 
 /// Formats an error as Go's `PathError` does: `open a.db: permission denied`.
@@ -17,7 +17,7 @@ pub fn shell_word(word: &str) -> String {
     if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-/// Decimal units with one decimal below ten: `999 B`, `1.0 kB`, `20 kB`, `2.1 GB`.
+/// Formats a size in SI units, with one decimal place below ten: `999 B`, `1.0 kB`, `20 kB`, `2.1 GB`.
 pub fn human_size(bytes: impl TryInto<i64>) -> String {
     const UNITS: &[&str] = &["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let bytes = bytes.try_into().unwrap_or(i64::MAX) as u64;

@@ -1,7 +1,7 @@
-//! The file `member/snap/db`. People copy it as a backup, so it has the member's current state, or it is empty.
+//! The backend file `member/snap/db`. Operators copy it as a backup, so it is either current or empty, never stale.
 //!
-//! A clean stop writes the state there: the *stop copy*. Its checksums in `db.sums` tell it from a file that etcd or a restore
-//! wrote. A start empties the file before the member takes a write.
+//! A clean shutdown writes the state there: the *shutdown copy*. Its checksums in `db.sums` distinguish it from a file
+//! that etcd or a restore wrote. Startup empties the file before the member accepts a write.
 use crate::{
     Disk, File, Level, Runtime,
     storage::checkpoint_files::{self as files, save},
@@ -14,14 +14,15 @@ use detcd_core::{
 };
 use std::{io, sync::Arc};
 
-/// Writes the stop copy. Adds at most the request timeout to the stop, whatever the size of the state or the disk's speed.
+/// Writes the state to `member/snap/db`. Delays shutdown by at most the request timeout, whatever the state's size or
+/// the disk's speed.
 pub async fn write_at_stop<R: Runtime>(rt: &R, config: &Arc<Config>, view: View, position: LogPosition) {
     let (result, deadline) = (Mailbox::bounded(1), rt.now() + config.request_timeout());
     let (writer, config, done) = (rt.clone(), config.clone(), result.clone());
     rt.spawn_pinned("stop-copy", async move {
         let written = write(&writer, &config, Image::new(view, &position), deadline).await;
         if written.is_err() {
-            // The next start removes a draft that is left.
+            // If this fails, the next start removes the temporary file.
             writer.disk().remove(&files::draft(&files::backend())).await.ok();
         }
         done.push_completion(written);
@@ -50,7 +51,8 @@ async fn write<R: Runtime>(rt: &R, config: &Config, mut image: Image, deadline: 
         if sums.fed() - synced >= config.limits.snapshot_synced_bytes as u64 {
             file.sync().await?;
             synced = sums.fed();
-            // One slow fsync says little, so the estimate counts only after a quarter of the time.
+            // Give up early if the write is projected to miss the deadline. One slow fsync says little, so wait for a
+            // quarter of the allowed time first.
             let (spent, allowed) = (u128::from((rt.now() - begun).0), u128::from((deadline - begun).0));
             if 4 * spent > allowed && spent * u128::from(image.len()) > allowed * u128::from(synced) {
                 return Err(too_slow());
@@ -59,14 +61,14 @@ async fn write<R: Runtime>(rt: &R, config: &Config, mut image: Image, deadline: 
     }
     file.sync().await?;
     drop(file);
-    // Without its checksums, the copy would be imported as etcd's file.
+    // Write the checksums first: without them, the copy would be imported as etcd's file.
     save(disk, &files::backend_sums(), sums.finish().encode().into()).await?;
     disk.sync_dir(files::FOLDER).await?;
     disk.rename(&draft, &files::backend()).await?;
     disk.sync_dir(files::FOLDER).await
 }
 
-/// Whether `db.sums` is there, and has the length of `db`. `names`: the directory's files.
+/// Whether `db.sums` exists and matches the length of `db`. `names` lists the directory's files.
 pub async fn has_sums(disk: &impl Disk, names: &[String]) -> io::Result<bool> {
     if !names.iter().any(|name| name == snap::BACKEND_SUMS) {
         return Ok(false);
@@ -88,18 +90,19 @@ pub async fn locate(disk: &impl Disk) -> io::Result<Option<Located>> {
     Ok(locator.finish().ok())
 }
 
-/// The place of a non-empty `db`'s content when the member starts.
+/// The action that startup takes on a non-empty `db` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It becomes the checkpoint at this index: it is a restored state that no other file has.
+    /// Turn `db` into the checkpoint at this index: it holds a restored state that no other file has.
     Checkpoint(u64),
-    /// The member has the same or a later state.
+    /// Discard `db`: the member has the same or a later state.
     Discard,
-    /// It may hold something that the member lacks.
+    /// Keep `db` under another name: it may hold data that the member lacks.
     Aside,
 }
 
-/// Leaves an empty `db`, which etcd needs to start on the directory. After a crash at any step, the next start goes on.
+/// Replaces `db` with an empty file, which etcd needs to start on the directory. After a crash at any step, the next
+/// start resumes.
 pub async fn empty(disk: &impl Disk, fate: Fate) -> io::Result<()> {
     let name = files::backend();
     match fate {
@@ -119,7 +122,7 @@ pub async fn empty(disk: &impl Disk, fate: Fate) -> io::Result<()> {
         }
         Fate::Discard => {}
     }
-    // A truncation would also empty a backup that is a hard link.
+    // Replace the file: truncating it would also empty a hard-linked backup.
     save(disk, &name, Bytes::new()).await?;
     disk.sync_dir(files::FOLDER).await
 }

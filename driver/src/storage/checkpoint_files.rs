@@ -1,7 +1,7 @@
-//! File names of checkpoints, in etcd's folder and with etcd's names, so that etcd can start on the directory.
+//! Paths of checkpoint files. They use etcd's directory and names, so that etcd can start on the data directory.
 //!
-//! A checkpoint has three files: the image, its checksums, and etcd's small `.snap` file with the log position and the
-//! members. Each is written under a temporary name, synced and renamed.
+//! A checkpoint has three files: the image, its checksums, and etcd's `.snap` file with the log position and the
+//! members. Each is written under a temporary name, fsynced and renamed.
 use crate::{Disk, File};
 use bytes::Bytes;
 use detcd_core::checkpoint::snap;
@@ -13,7 +13,7 @@ pub use snap::FOLDER;
 pub enum FileKind {
     /// A file of the checkpoint at this index.
     Checkpoint(u64),
-    /// A temporary name. At start, such a file is incomplete.
+    /// A temporary file. If found at startup, it is incomplete.
     Draft,
 }
 
@@ -34,7 +34,7 @@ pub fn image(index: u64) -> String {
     format!("{FOLDER}/{}", snap::image_name(index))
 }
 
-/// etcd's database. A restored snapshot is there too.
+/// The path of etcd's bbolt database, where a restore also writes its state.
 pub fn backend() -> String {
     format!("{FOLDER}/{}", snap::BACKEND)
 }
@@ -51,7 +51,7 @@ pub fn snap(term: u64, index: u64) -> String {
     format!("{FOLDER}/{}", snap::file_name(term, index))
 }
 
-/// The temporary name of a file in the folder.
+/// The temporary path under which a file of the snap directory is written.
 pub fn draft(path: &str) -> String {
     let name = path.rsplit('/').next().unwrap_or(path);
     format!("{FOLDER}/{}.{name}", snap::DRAFT)

@@ -1,7 +1,7 @@
-//! Writes checkpoints from a frozen view, outside the main loop, and removes old checkpoints and log segments.
+//! Writes checkpoints from an immutable view, outside the main loop, and purges old checkpoints and WAL segments.
 //!
-//! A failed write never ends the member: the log is complete, and the core tries again later. Two orders
-//! matter: a file is synced before it gets its name, and the core is told after the folder is synced.
+//! A failed write never halts the member: the WAL is complete, and the core retries later. Ordering matters twice: a
+//! file is fsynced before it is renamed, and the directory is fsynced before the core is notified.
 use crate::{
     Disk, File, Level, Runtime,
     budget::Budgets,
@@ -26,7 +26,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-/// The longest pause after a sync. Slow disks would hold up a checkpoint for too long with more.
+/// The longest pause after an fsync. Longer pauses would delay a checkpoint too much on slow disks.
 const PAUSE_MAX: Span = Span::millis(5);
 
 pub enum Order {
@@ -108,7 +108,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         }
     }
 
-    /// Removes what a failed attempt has written of a checkpoint.
+    /// Removes the files that a failed checkpoint write left.
     pub async fn remove_failed(&self, log_position: &LogPosition) {
         let index = log_position.index;
         // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
@@ -126,17 +126,17 @@ impl<R: Runtime> CheckpointWriter<R> {
         }
     }
 
-    /// Returns None if the member stopped first.
+    /// Writes all files of a checkpoint. Returns `None` if shutdown interrupted the write.
     pub async fn write(&self, view: View, log_position: &LogPosition) -> io::Result<Option<WrittenImage>> {
         let Some(image) = self.draft(view, log_position).await? else { return Ok(None) };
         self.complete(&image, log_position).await?;
         Ok(Some(image))
     }
 
-    /// Writes the image under its temporary name. Returns None if the member stopped first.
+    /// Writes the image under its temporary name. Returns `None` if shutdown interrupted the write.
     async fn draft(&self, view: View, log_position: &LogPosition) -> io::Result<Option<WrittenImage>> {
         let begun = self.rt.now();
-        // The `.snap` file contains the members, and needs the view before it is laid out as an image.
+        // The `.snap` file contains the members, so build it before the image consumes the view.
         let message = snap::message(&view, log_position);
         let keyspace = view.keyspace.clone();
         let mut image = Image::new(view, log_position);
@@ -168,9 +168,9 @@ impl<R: Runtime> CheckpointWriter<R> {
                     together = 16 * usual;
                     continue;
                 }
-                // On a hard disk a sync takes long, however little is written. Larger steps keep a checkpoint fast there.
+                // On a hard disk an fsync is slow however little was written, so write more chunks per fsync.
                 together = if synced > PAUSE_MAX { (2 * together).min(8 * usual) } else { usual };
-                // Leaves half of the disk's time to the log, and less if syncs take long.
+                // Pause to leave half of the disk's time to the WAL, or less if fsyncs are slow.
                 let pause = self.rt.sleep_until(self.rt.now() + synced.min(PAUSE_MAX));
                 if self.stopping.or_open(pause).await.is_none() {
                     return Ok(None);
@@ -185,7 +185,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(Some(WrittenImage { begun, message, sums: sums.finish(), packer }))
     }
 
-    /// Gives the image its name, and adds the other files.
+    /// Renames the image into place, then writes its checksums and the `.snap` file.
     async fn complete(&self, image: &WrittenImage, log_position: &LogPosition) -> io::Result<()> {
         let (disk, name) = (self.rt.disk(), files::image(log_position.index));
         disk.rename(&files::draft(&name), &name).await?;
@@ -205,7 +205,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(())
     }
 
-    /// An empty file under the temporary name.
+    /// Opens an empty file at the temporary path for `name`.
     async fn create_temporary(&self, name: &str) -> io::Result<<R::Disk as Disk>::File> {
         let mut file = self.rt.disk().open(&files::draft(name)).await?;
         if file.len().await? > 0 {
@@ -214,14 +214,14 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(file)
     }
 
-    /// Syncs the file, and returns how long that took.
+    /// Fsyncs the file, and returns how long that took.
     async fn sync(&self, file: &mut <R::Disk as Disk>::File) -> io::Result<Span> {
         let begun = self.rt.now();
         file.sync().await?;
         Ok(self.rt.now() - begun)
     }
 
-    /// Writes a file, syncs it and renames it. Returns the duration of the sync.
+    /// Writes a temporary file, fsyncs it and renames it to `name`. Returns the duration of the fsync.
     pub async fn save(&self, name: &str, bytes: Bytes) -> io::Result<Span> {
         let mut file = self.create_temporary(name).await?;
         file.append(bytes).await?;
@@ -231,8 +231,8 @@ impl<R: Runtime> CheckpointWriter<R> {
         Ok(took)
     }
 
-    /// Removes older files while the checkpoint at `index` is written, which may need their room. An order that covers this
-    /// checkpoint waits for its files.
+    /// Runs a queued purge while the checkpoint at `index` is being written, since the write may need the disk space. A
+    /// purge that depends on this checkpoint waits until it is complete.
     async fn forget_during(&self, index: u64) {
         let is_older = |order: &Order| matches!(order, Order::Forget { checkpoints_below, .. } if *checkpoints_below < index);
         if let Some(Order::Forget { checkpoints_below, log_upto }) = self.work.pop_if(is_older) {
@@ -253,7 +253,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         }
     }
 
-    /// Removes the oldest segment first: after a power loss, the rest is still a contiguous end of the log.
+    /// Purges obsolete WAL segments, oldest first, so that the remaining segments are contiguous after a power loss.
     async fn forget_log(&self, upto: u64) {
         let names = self.list(wal_writer::FOLDER).await;
         let mut segments: Vec<SegmentName> =
@@ -274,7 +274,8 @@ impl<R: Runtime> CheckpointWriter<R> {
         })
     }
 
-    /// Whether the file was removed. A failed removal is repeated after the next checkpoint, or at the next start.
+    /// Removes a file, and returns whether it did. A failed removal is retried after the next checkpoint, or at the
+    /// next start.
     async fn remove(&self, name: &str) -> bool {
         match self.rt.disk().remove(name).await {
             Ok(()) => true,

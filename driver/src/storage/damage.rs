@@ -1,4 +1,4 @@
-//! Error messages for a data directory that has lost something: what is intact, what is lost, and which command helps.
+//! Error messages for a corrupt or incomplete data directory: what is intact, what is lost, and which command helps.
 //!
 //! `<data-dir>` and `<peer-urls>` are placeholders that the process fills in.
 use crate::Fault;
@@ -8,7 +8,8 @@ use detcd_core::{
     wal::{Base, Damage, Reader, Replayed, SegmentName, account},
 };
 
-/// The log cannot be read to its end. `segment`: the content of the damaged segment; `last`: the name of the last one.
+/// The error for a WAL that cannot be read to its end. `segment` is the corrupt segment's content, and `last` names the
+/// WAL's last segment.
 pub fn of_log(damage: &Damage, reader: Reader, segment: &Bytes, last: SegmentName) -> Fault {
     let is_last = last == damage.segment;
     let is_one_bit = reader.is_one_bit(damage, segment);
@@ -31,7 +32,7 @@ pub fn of_log(damage: &Damage, reader: Reader, segment: &Bytes, last: SegmentNam
     Fault(format!("{damage}. The log is whole up to entry {whole}; {rest}. {help}"))
 }
 
-/// No checkpoint is usable, and the log does not start at its first entry.
+/// The error when no checkpoint is usable and the WAL does not reach back to the first entry.
 pub fn of_checkpoints(reasons: &[String], log: &Replayed) -> Fault {
     let me = MemberId(log.metadata.node_id);
     let help = help(Some(me));
@@ -42,7 +43,7 @@ pub fn of_head(name: &str) -> Fault {
     Fault(format!("{name} does not say whose log it is: its beginning is damaged. {}", help(None)))
 }
 
-/// There is a checkpoint but no log.
+/// The error for a data directory with a checkpoint but no WAL.
 pub fn of_missing_log() -> Fault {
     let help = help(None);
     Fault(format!(
@@ -50,7 +51,7 @@ pub fn of_missing_log() -> Fault {
     ))
 }
 
-/// The log ends before a checkpoint that this member wrote itself.
+/// The error for a WAL that ends before a checkpoint that this member wrote itself.
 pub fn of_lost_tail(log: &Replayed, held: u64) -> Fault {
     let (last, help) = (log.last_index(), help(Some(MemberId(log.metadata.node_id))));
     Fault(format!(
@@ -58,7 +59,8 @@ pub fn of_lost_tail(log: &Replayed, held: u64) -> Fault {
     ))
 }
 
-/// The operator may have one copy left, and the rest of the log need not name all members.
+/// Recovery advice for both cases, with and without healthy peers: this may be the last copy of the data, and the
+/// readable part of the WAL need not list all members.
 fn help(me: Option<MemberId>) -> String {
     let how = me.map_or_else(String::new, |me| {
         format!("; `etcdctl member replace {me} <peer-urls> --remove-first`, sent to one of them, says how")

@@ -1,6 +1,6 @@
 //! Reads a checkpoint's image. With checksums, each block is verified before any of it is used.
 //!
-//! A mapped image is verified as a whole first. Any other is read once, block by block.
+//! An mmapped image is fully verified up front. Otherwise the image is read once, block by block.
 use crate::{Disk, File, Runtime, sync::mailbox::Mailbox};
 use bytes::{Bytes, BytesMut};
 use detcd_core::{
@@ -14,7 +14,7 @@ pub enum Unusable {
     /// The disk failed; a later attempt may succeed.
     Unreadable(io::Error),
     Damaged(String),
-    /// For the memory limit.
+    /// The state exceeds the memory limit.
     TooLarge(String),
 }
 
@@ -46,7 +46,8 @@ pub struct Image<F> {
     is_sound: Vec<bool>,
     /// The last block read, and its number.
     last: Option<(usize, Bytes)>,
-    /// The whole file, for loading it. Values get another mapping, so that what is read through this one does not stay.
+    /// An mmap of the whole file, used only for loading. Values get a separate mapping, so that the pages touched by
+    /// loading do not stay resident.
     pages: Option<Bytes>,
 }
 
@@ -56,7 +57,7 @@ impl<F: File> Image<F> {
         Image { file, sums, is_sound: vec![false; blocks], last: None, pages: None }
     }
 
-    /// Opens a file that will not change any more, and maps it into memory if possible.
+    /// Opens an immutable image file, and mmaps it if possible.
     pub async fn open<R: Runtime>(rt: &R, name: &str, sums: Sums) -> Result<Image<F>, Unusable>
     where
         R::Disk: Disk<File = F>,
@@ -74,7 +75,7 @@ impl<F: File> Image<F> {
         Image { pages: file.map().await.ok(), ..Image::new(file, None) }
     }
 
-    /// Returns fewer than `length` bytes only at the end.
+    /// Reads `length` bytes at `offset`. A short read happens only at the end of the file.
     async fn read_at(&mut self, offset: u64, length: usize) -> Result<Bytes, Unusable> {
         if self.sums.is_none() {
             return Ok(self.file.read_at(offset, length).await?);
@@ -95,8 +96,8 @@ impl<F: File> Image<F> {
         Ok(read.freeze())
     }
 
-    /// Loads the state, and verifies every block. A state that needs more than `memory` comes without its keys, and with
-    /// its size.
+    /// Loads the state, and verifies every block. If the state needs more than `memory` bytes, returns it without its
+    /// keys, together with the heap size that it would need.
     pub async fn load(
         mut self,
         bytes: u64,
@@ -169,7 +170,7 @@ async fn verify<R: Runtime>(rt: &R, name: &str, sums: &Sums) -> Result<(), Unusa
     results.into_iter().collect()
 }
 
-/// The blocks are read from the disk, not through a mapping: a block that cannot be read is an error there.
+/// Verifies blocks with `read` rather than through the mmap, so that a disk failure is an ordinary error.
 async fn verify_blocks(
     file: &mut impl File,
     sums: &Sums,
@@ -188,10 +189,11 @@ fn wrong_checksum(offset: u64) -> Unusable {
     Unusable::Damaged(format!("wrong checksum of the block at byte {offset}"))
 }
 
-/// Maps a file for the values of cold records; `None` if that is impossible.
+/// Mmaps a file that holds the values of cold records; `None` if the mmap fails.
 pub async fn map(file: &mut impl File, config: &Config) -> Option<MappedFile> {
     let mut mapped = MappedFile::from(file.map().await.ok()?);
-    // If the file does not fit into memory, reading around each value would push out many others.
+    // If the file does not fit in memory, readahead around each value would evict many other values from the page
+    // cache.
     if config.memory.is_some()
         && let Ok(at_random) = file.map_for_random_reads().await
     {

@@ -1,6 +1,6 @@
-//! Reads a member's log and its newest usable checkpoint at start, and prepares the end of the log for appending.
+//! Reads a member's WAL and its newest usable checkpoint at startup, and prepares the WAL's tail for appending.
 //!
-//! [`choose`] in the core decides which checkpoint to use. This file reads, repairs and removes files, and logs what
+//! [`choose`] in the core decides which checkpoint to use. This module reads, repairs and removes files, and logs what
 //! was wrong.
 use crate::{
     Disk, Fault, File, Level, Runtime,
@@ -28,10 +28,10 @@ use std::{
     io,
 };
 
-/// The recovered state, and the last segment of the log, open at its end.
+/// The recovered state, and the last WAL segment, open for appending.
 pub type Recovery<F> = (Recovered, OpenSegment<F>);
 
-/// Reads the member's state from its disk. Returns `None` if there is no log yet.
+/// Reads the member's state from its disk. Returns `None` if there is no WAL yet.
 pub async fn recover<R: Runtime>(
     rt: &R,
     config: &Config,
@@ -42,7 +42,7 @@ pub async fn recover<R: Runtime>(
         if let Some(segment) = SegmentName::parse(&name) {
             segments.push(segment);
         } else if name.ends_with(".tmp") {
-            // A segment that was never completed.
+            // A temporary WAL segment that was never renamed into place.
             remove(rt, &format!("{FOLDER}/{name}")).await?;
         } else if let Some(segment) = name.strip_suffix(snap::BROKEN).and_then(SegmentName::parse) {
             broken.push(segment);
@@ -52,7 +52,8 @@ pub async fn recover<R: Runtime>(
     let kept = contiguous_segments(&segments);
     let Some(last) = kept.last().copied() else { return Ok(None) };
 
-    // The WAL can have millions of entries that only a damaged checkpoint makes necessary.
+    // Assume first that the newest checkpoint is usable, and skip older entries: the WAL can have millions, which are
+    // needed only if that checkpoint is corrupt.
     let names = disk.list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
     let mut presumed = names.iter().filter_map(|name| snap::parse_image_name(name)).max();
     let (log, checkpoint, mut open, end) = loop {
@@ -67,7 +68,7 @@ pub async fn recover<R: Runtime>(
 
     let (tail, name) = (log.tail, path(last));
     if tail.extra_bytes > 0 && !config.bugs.has(SeededBug::WalTailNotZeroed) {
-        // A record appended after the torn one could not be read back.
+        // Truncate the tail: a record appended after a torn record could not be read back.
         if tail.torn {
             let line = Line::new("repairing").with("path", name.as_str()).with("good-bytes", tail.good_bytes);
             rt.log(Level::Warn, line);
@@ -79,13 +80,13 @@ pub async fn recover<R: Runtime>(
             rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
         }
     }
-    // The log may contain records that were read back but never synced: the process can die while the machine stays
-    // up. They count from now on.
+    // If only the process crashed, the WAL may have records that are in the page cache but were never fsynced. Make
+    // them durable before relying on them.
     open.file.sync().await.map_err(fault("syncing", &name))?;
     for folder in [FOLDER, "member", ""] {
         disk.sync_dir(folder).await.map_err(fault("syncing", folder))?;
     }
-    // The kept segments are durable now.
+    // The kept segments are durable now, so the older segments can be removed.
     for segment in segments.iter().take(segments.len() - kept.len()) {
         remove(rt, &path(*segment)).await?;
     }
@@ -95,7 +96,8 @@ pub async fn recover<R: Runtime>(
     Ok(Some((Recovered { checkpoint, log }, open)))
 }
 
-/// Returns the log, and its last segment with that segment's bytes. The entries' data stay in the mapped files.
+/// Replays the WAL. Also returns its last segment and that segment's bytes. Entry payloads point into the mmapped
+/// files.
 async fn read_log<D: Disk>(
     disk: &D,
     segments: &[SegmentName],
@@ -106,7 +108,7 @@ async fn read_log<D: Disk>(
         let name = path(segment);
         let mut file = disk.open(&name).await.map_err(fault("opening", &name))?;
         let length = file.len().await.map_err(fault("reading", &name))?;
-        // The last segment changes only after its last whole record.
+        // Even the last segment is safe to mmap: it changes only after its last complete record.
         let bytes = match file.map().await {
             Ok(bytes) => bytes,
             Err(_) => file.read_at(0, usize::MAX).await.map_err(fault("reading", &name))?,
@@ -123,14 +125,15 @@ async fn read_log<D: Disk>(
 }
 
 enum Found {
-    /// `None`: the log leads to the state, or was emptied because only the leader has the state.
+    /// The checkpoint to start from. `None` if the WAL alone rebuilds the state, or if its entries were dropped because
+    /// only the leader has the state.
     Start(Option<Box<Restored>>),
-    /// The presumed checkpoint will not do, and the decision needs the entries before it.
+    /// The assumed checkpoint was not chosen, and choosing another needs the WAL entries that were skipped.
     NeedsWholeLog,
 }
 
-/// Keeps a copy of the last segment, as etcd does, before its torn end is cut off. The copy goes with the segment.
-/// `has_copy`: there is one of an earlier repair, which this one replaces.
+/// Backs up the last WAL segment before its torn tail is truncated, as etcd does. The backup lives as long as the
+/// segment. `has_copy`: an earlier repair left a backup, which is replaced.
 async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: bool) {
     let aside = files::broken(name);
     let written = segment.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -150,12 +153,13 @@ async fn keep_broken<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: 
                 .with("path", aside.as_str())
                 .text("error", error),
         );
-        // It may not even exist.
+        // Best effort: the partial backup may not even exist.
         rt.disk().remove(&aside).await.ok();
     }
 }
 
-/// Reads the checkpoint that the member starts from. `presumed`: the log lacks entries before this checkpoint.
+/// Chooses and loads the checkpoint that the member starts from. If `assumed_index` is set, `wal` omits entries before
+/// that checkpoint.
 async fn load_checkpoint<R: Runtime>(
     rt: &R,
     log: &mut Replayed,
@@ -213,7 +217,8 @@ async fn load_checkpoint<R: Runtime>(
                     broken.insert(index);
                 }
                 if candidate.is_backend && read.is_ok() {
-                    // etcd needs the small file beside `db`, also if a copy of that state is set aside.
+                    // etcd needs the `.snap` file beside `db`, so keep it even if the checkpoint at the same index is
+                    // moved aside.
                     let small = files::snap(candidate.start.term, index);
                     parts.entry(index).or_default().retain(|path| *path != small);
                 }
@@ -264,7 +269,8 @@ async fn load_checkpoint<R: Runtime>(
     }
     let started = restored.as_ref().map_or(0, |restored| restored.log_position.index);
     let reached = started.max(log.last_index());
-    // A stop copy has only entries that were durable in the WAL.
+    // The backend file written at shutdown covers only durable entries. If it is ahead of the WAL, the WAL has lost its
+    // tail.
     if let Some(BackendFile { is_stop_copy: true, held: Some(held) }) = backend
         && held.index > reached
     {
@@ -295,7 +301,8 @@ async fn load_checkpoint<R: Runtime>(
             _ => Fate::Aside,
         }
     });
-    // Damaged files are kept for inspection. A checkpoint without a mark was being written, or removed.
+    // Corrupt files are kept for inspection. A checkpoint without a snapshot record in the WAL was only partly written
+    // or purged, and is removed.
     for (index, paths) in parts {
         for path in paths {
             if broken.contains(&index) {
@@ -329,11 +336,11 @@ async fn load_checkpoint<R: Runtime>(
     Ok(Found::Start(restored.map(Box::new)))
 }
 
-/// A `db` that is not empty.
+/// Describes a non-empty `member/snap/db` file.
 #[derive(Clone, Copy)]
 struct BackendFile {
     is_stop_copy: bool,
-    /// The last entry of its state; `None` if it is damaged.
+    /// The index and term of the last entry applied to the file; `None` if the file is corrupt.
     held: Option<Start>,
 }
 
@@ -367,7 +374,7 @@ async fn load<R: Runtime>(
         open_backend(rt).await?
     } else {
         let open = async |path: &str| {
-            // The disk would create a missing file.
+            // Check first, because `Disk::open` would create a missing file.
             let is_there =
                 parts.get(&start.index).is_some_and(|paths| paths.iter().any(|there| there == path));
             if is_there {
@@ -398,7 +405,8 @@ async fn load<R: Runtime>(
     if let (Some(heap), Some(budget)) = (excess, config.memory) {
         return Err(Unusable::TooLarge(budget.refusal(heap, &view)));
     }
-    // This also refuses a `db` that etcd has written to since: its state is ahead of the mark, and has to be imported.
+    // This also rejects a `db` that etcd has written to since: its state is ahead of the WAL's snapshot record, and has
+    // to be imported.
     if (log_position.index, log_position.term) != (start.index, start.term) {
         return Err(damaged(&format!(
             "it is of index {} and term {}",
@@ -406,7 +414,7 @@ async fn load<R: Runtime>(
         )));
     }
     if is_backend || start.term == wal::FOUNDING_TERM {
-        // etcd's restore leaves the voters of the old cluster in the file; the log's mark has the new ones.
+        // etcd's restore leaves the old cluster's voters in the file. The WAL's snapshot record has the new voters.
         let mark =
             log.snapshots.iter().rev().find(|mark| (mark.index, mark.term) == (start.index, start.term));
         if let Some(conf_state) = mark.and_then(|mark| mark.conf_state.clone()) {
@@ -416,7 +424,7 @@ async fn load<R: Runtime>(
     Ok(Restored { view, log_position, bytes })
 }
 
-/// The file `db`, which has no sums, and its length.
+/// Opens the backend file `db` without checksum verification. Also returns its length.
 async fn open_backend<R: Runtime>(rt: &R) -> io::Result<(Image<<R::Disk as Disk>::File>, u64)> {
     let mut file = rt.disk().open(&files::backend()).await?;
     let bytes = file.len().await?;
@@ -429,7 +437,7 @@ async fn backend_index<R: Runtime>(rt: &R, config: &Config) -> Option<u64> {
     Some(image.load(bytes, config, Some(0)).await.ok()?.1.log_position.index)
 }
 
-/// Whether the folder has a `db` that is not empty. Members keep an empty one, so that etcd can start on their
+/// Whether the snap directory has a non-empty `db`. Members keep an empty `db`, so that etcd can start on their data
 /// directory.
 async fn has_backend(disk: &impl Disk, names: &[String]) -> Result<bool, Fault> {
     if !names.iter().any(|name| name == snap::BACKEND) {
@@ -444,14 +452,14 @@ async fn remove<R: Runtime>(rt: &R, name: &str) -> Result<(), Fault> {
     rt.disk().remove(name).await.map_err(fault("removing", name))
 }
 
-/// Bytes of a segment that are read to find its owner; the head is far shorter.
+/// Bytes to read from a WAL segment to find its member and cluster IDs. The header is far shorter.
 const HEAD_BYTES: usize = 4096;
 
-/// The member and cluster that the log on this disk belongs to; None if there is no log yet. Reads nothing else.
+/// The member and cluster IDs from the WAL's header; `None` if there is no WAL yet. Reads nothing else.
 pub async fn owner(disk: &impl Disk) -> Result<Option<(MemberId, ClusterId)>, Fault> {
     let names = disk.list(FOLDER).await.map_err(fault("listing", FOLDER))?;
     let Some(first) = names.iter().filter_map(|name| SegmentName::parse(name)).min() else {
-        // A checkpoint without a log: starting a new log would silently discard the state.
+        // Refuse a checkpoint without a WAL: starting a new WAL would silently discard the state.
         let names = disk.list(files::FOLDER).await.map_err(fault("listing", files::FOLDER))?;
         let has_image = names.iter().any(|name| snap::parse_image_name(name).is_some());
         let has_state = has_image || has_backend(disk, &names).await?;

@@ -1,7 +1,7 @@
 //! Writes hot records to a spill file, so that their values can leave the heap before the next checkpoint.
 //!
-//! The file is only rows, one after the other. It loses its name once it is mapped, and its space is free when its last
-//! value has moved on. A start never reads it: the log has the same values.
+//! The file is a plain concatenation of encoded records. It is unlinked once it is mmapped, so its space is freed when
+//! no value refers to it any more. Recovery never reads it: the WAL has the same values.
 use crate::{
     Disk, File, Level, Runtime,
     observe::meters::Meters,
@@ -31,11 +31,11 @@ impl<R: Runtime> SpillWriter<R> {
         }
     }
 
-    /// `None` if the values stay on the heap.
+    /// Writes the keyspace's heap-resident records to a spill file. Returns `None` if they have to stay on the heap.
     pub async fn spill(&self, keyspace: Keyspace) -> Option<ColdRecords> {
         let name = files::spill();
         let written = self.write(&name, keyspace).await;
-        // The next spill or start removes a file that stays.
+        // If the unlink fails, the next spill or start removes the file.
         self.rt.disk().remove(&name).await.ok();
         written.unwrap_or_else(|error| {
             self.rt.log(Level::Warn, Line::new("failed to move values out of memory").text("error", error));
@@ -51,7 +51,7 @@ impl<R: Runtime> SpillWriter<R> {
         if file.map().await.is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
             return Ok(None);
         }
-        // Pages cannot be dropped before they are on the disk, and a sync of the log would wait for a large backlog.
+        // Fsync each chunk: dirty pages cannot be evicted, and a large backlog of them would stall the WAL's fsync.
         let piece_bytes = self.config.limits.checkpoint_read_bytes;
         let (mut packer, mut piece, mut offset) =
             (Packer::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);

@@ -1,6 +1,6 @@
-//! Appends encoded records to the write-ahead log and reports when they are durable.
+//! Appends encoded records to the WAL and reports when they are durable.
 //!
-//! A failed write or sync is never retried, except when the disk is full.
+//! A failed write or fsync is never retried, except for a write to a full disk.
 use crate::{
     Disk, Fault, File, Level, Runtime,
     observe::meters::Meters,
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use detcd_core::{Input, Line, SeededBug, SeededBugs, Span, wal::SegmentName};
 use std::{io, sync::Arc};
 
-/// etcd's folder of the log, relative to the data directory.
+/// etcd's WAL directory, relative to the data directory.
 pub const FOLDER: &str = "member/wal";
 
 pub struct Write {
@@ -22,16 +22,16 @@ pub struct Write {
 pub struct OpenSegment<F> {
     pub segment: SegmentName,
     pub file: F,
-    /// The durable length. The file has no bytes beyond it between writes.
+    /// The segment's durable length in bytes. Between writes, the file has no data beyond it.
     pub length: u64,
 }
 
 /// Pause before a write to a full disk is retried.
 pub const RETRY: Span = Span::secs(1);
-/// Interval of the log lines while a write waits for space.
+/// How often to repeat the error log line while the disk is full.
 const REMINDER: Span = Span::secs(60);
 
-/// An error in the status of a member while its log waits for space.
+/// The error in a member's status while a WAL write waits for disk space.
 pub const DISK_FULL: &str = "the disk is full: the log waits for space";
 
 pub fn path(segment: SegmentName) -> String {
@@ -49,9 +49,9 @@ pub struct LogWriter<R: Runtime> {
 }
 
 enum Failed {
-    /// The disk is full, and the partial write has been cut off: the write can be retried.
+    /// The disk is full, and the partial write was truncated, so the write can be retried.
     Full(io::Error),
-    /// The content of the file is unknown.
+    /// The WAL file's content is unknown after this error, so the member must halt.
     Unsure(io::Error),
 }
 
@@ -87,12 +87,13 @@ pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<OpenSegment<
                             rt.log(Level::Error, Line::new(line).text("error", &error));
                         }
                         if writer.stopping.is_open() {
-                            // No client was told that this write is durable.
+                            // Dropping the write is safe: it was never acked to a client.
                             return writer.ended.open();
                         }
                         rt.sleep_until(rt.now() + RETRY).await;
                     }
-                    // After a failed write or sync, the content of the disk is unknown: halt, and recover by reading.
+                    // After a failed write or fsync, the content of the disk is unknown. Halt, and let recovery read it
+                    // back.
                     Err(Failed::Unsure(error)) => {
                         return rt.halt(Fault(format!("writing the log up to {upto}: {error}"))).await;
                     }
@@ -124,7 +125,7 @@ impl<R: Runtime> LogWriter<R> {
                     if !is_full(&error) {
                         return Err(Failed::Unsure(error));
                     }
-                    // Disks allocate space on write, so the bytes that were synced are unaffected.
+                    // Space is allocated at write time, so the fsynced bytes are intact. Truncate the partial write.
                     file.truncate(*length).await?;
                     return Err(Failed::Full(error));
                 }
@@ -138,7 +139,8 @@ impl<R: Runtime> LogWriter<R> {
                 meters.wal_fsync.observe(rt.now() - written);
             }
             _ => {
-                // Opening a new segment would create the data directory again, without the data.
+                // Check that the current segment still exists. Otherwise a new segment would recreate a deleted data
+                // directory without its data.
                 if let Some(OpenSegment { segment, .. }) = open
                     && !rt.disk().list(FOLDER).await?.contains(&segment.to_string())
                 {
@@ -154,7 +156,8 @@ impl<R: Runtime> LogWriter<R> {
         Ok(())
     }
 
-    /// Syncs the first record before the rename, so that a named segment always has a complete head.
+    /// Creates a WAL segment. Its first write is fsynced before the rename, so a segment under its final name always
+    /// has a complete header.
     async fn begin(&self, write: &Write) -> Result<OpenSegment<<R::Disk as Disk>::File>, Failed> {
         let (name, temporary) = (path(write.segment), format!("{FOLDER}/{}.tmp", write.segment));
         let disk = self.rt.disk();
@@ -169,7 +172,7 @@ impl<R: Runtime> LogWriter<R> {
             disk.sync_dir(FOLDER).await?;
         }
         if write.segment.seq == 0 {
-            // The folders were created with the log.
+            // The parent directories were created with the first segment, so fsync them too.
             disk.sync_dir("member").await?;
             disk.sync_dir("").await?;
         }

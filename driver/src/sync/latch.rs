@@ -1,4 +1,4 @@
-//! A flag that is set once and wakes every waiting task. It ends the driver's tasks.
+//! A one-shot flag that wakes every waiting task when it is set. Used to stop the driver's tasks.
 use std::{
     collections::BTreeMap,
     future::{Future, poll_fn},
@@ -14,11 +14,11 @@ pub struct Latch(Arc<Mutex<Inner>>);
 struct Inner {
     open: bool,
     waiting: BTreeMap<u64, Waker>,
-    /// The number of the last waiter.
+    /// The ID of the most recently created waiter.
     last_waiter: u64,
 }
 
-/// One waiting future. Removes its waker when dropped.
+/// A future's registration with the latch. Removes its waker when dropped.
 struct Waiter<'a> {
     latch: &'a Latch,
     number: u64,
@@ -75,7 +75,7 @@ impl Waiter<'_> {
         }
         let before = inner.waiting.insert(self.number, cx.waker().clone());
         drop(inner);
-        // Drop it outside the lock: it may own the last reference to its task.
+        // Drop the previous waker outside the lock: it may own the last reference to its task.
         drop(before);
         Poll::Pending
     }

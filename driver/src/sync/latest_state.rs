@@ -24,8 +24,8 @@ impl LatestState {
         LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), waiting: Mutex::default() }))
     }
 
-    /// `tell` shows the update to others. Readers wait meanwhile, so none of them reads an older state than was shown.
-    /// Returns the update that was the latest.
+    /// Replaces the latest update and returns the previous update. `notify` runs under the write lock, so no reader
+    /// sees an older state than `notify` has announced.
     pub fn publish(
         &self,
         update: Arc<StateUpdate>,
@@ -53,7 +53,7 @@ impl LatestState {
         self.0.latest.read().expect("nothing panics while it holds this lock").clone()
     }
 
-    /// Waits until the latest state satisfies `condition`. False if `timeout` ends first.
+    /// Waits until the latest state satisfies `condition`. Returns false if `timeout` completes first.
     pub async fn wait_for_or_timeout(
         &self,
         condition: impl Fn(&StateUpdate) -> bool,

@@ -1,7 +1,7 @@
-//! The leader that this member knows, with a signal for its replacement.
+//! The leader known to this member, with a signal for leader changes.
 //!
-//! `LatestState::wait_for` wakes its waiters at every state update. A call to the leader waits here, so that it costs
-//! writes nothing.
+//! `LatestState::wait_for` wakes its waiters at every state update. Calls forwarded to the leader wait here instead, so
+//! that they add no wake-ups to the write path.
 use crate::sync::latch::Latch;
 use detcd_core::{MemberId, StateUpdate};
 use std::sync::{Mutex, MutexGuard};
@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 #[derive(Clone)]
 pub struct Leadership {
     pub leader: Option<MemberId>,
-    /// Opens when the leader or the term changes.
+    /// A latch that opens when the leader or the term changes.
     pub changed: Latch,
 }
 

@@ -1,5 +1,5 @@
-//! A bounded queue with one reader that takes batches. It needs no async runtime, so it behaves the same under all of
-//! them.
+//! A bounded multi-producer queue with a single reader that receives in batches. It depends on no async runtime, so it
+//! behaves the same under each.
 use crate::Runtime;
 use detcd_core::Moment;
 use std::{
@@ -18,8 +18,8 @@ pub struct Mailbox<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
     inner: Mutex<Inner<T>>,
-    /// Identifies the waker in `inner.reader`; null if there is none. A reader that is polled again while it waits needs
-    /// no lock.
+    /// The data pointer of the waker in `inner.reader`, or null. Lets a waiting reader be polled again without taking
+    /// the lock.
     waiting: AtomicPtr<()>,
 }
 
@@ -30,9 +30,9 @@ struct Inner<T> {
     closed: bool,
     /// Batches taken since the reader last waited.
     unbroken: u32,
-    /// A doorbell of [`Mailbox::push_quietly`] has not rung yet.
+    /// Whether a waker returned by [`Mailbox::push_deferred`] has yet to be woken.
     has_doorbell: bool,
-    /// See [`Mailbox::set_patience`].
+    /// Up to this queue length, items that can wait do not wake the reader; see [`Mailbox::set_wake_threshold`].
     patience: usize,
 }
 
@@ -63,7 +63,7 @@ impl<T> Shared<T> {
         self.inner.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// The waker of the reader, if it waits.
+    /// Takes the reader's waker, if the reader is waiting.
     fn take_reader(&self, inner: &mut Inner<T>) -> Option<Waker> {
         let reader = inner.reader.take();
         if reader.is_some() {
@@ -81,7 +81,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// The doorbell.
+/// The deferred wake-up of [`Mailbox::push_deferred`]: wakes the reader if items are still queued.
 impl<T> Wake for Shared<T> {
     fn wake(self: Arc<Self>) {
         let mut inner = self.lock();
@@ -116,8 +116,9 @@ impl<T: Send> Mailbox<T> {
         self.0.lock()
     }
 
-    /// Adds an item without waking the reader, so that more can join it. Returns a doorbell, which the caller must wake
-    /// soon, unless another is on its way. Until then, any other push wakes the reader as usual.
+    /// Adds an item without waking the reader, so that more items can join the batch. Returns a waker that the caller
+    /// must wake soon, unless a deferred wake-up is already pending. Meanwhile, any other push wakes the reader as
+    /// usual.
     pub fn push_quietly(&self, item: T, is_patient: bool) -> Result<Option<Waker>, Refused>
     where
         T: 'static,
@@ -131,7 +132,8 @@ impl<T: Send> Mailbox<T> {
         Ok(rings.then(|| Waker::from(self.0.clone())))
     }
 
-    /// Patient items need no doorbell while at most this many items wait. The reader promises that something else wakes it.
+    /// Items pushed with `can_wait` cause no wake-up while at most `items` are queued. The reader must ensure that
+    /// something else wakes it.
     pub fn set_patience(&self, items: usize) {
         let mut inner = self.lock();
         inner.patience = items.min(inner.limit / 2);
@@ -150,7 +152,8 @@ impl<T: Send> Mailbox<T> {
         self.insert(inner, item, limit)
     }
 
-    /// For results of work that the reader started, which bounds their number. Dropped if the mailbox is closed.
+    /// Pushes the result of work that the reader started. Ignores the limit, since that work bounds the number of
+    /// results. Drops the item if the mailbox is closed.
     pub fn push_completion(&self, item: T) {
         // Fails only if the mailbox is closed.
         self.insert(self.lock(), item, usize::MAX).ok();
@@ -173,13 +176,13 @@ impl<T: Send> Mailbox<T> {
         self.lock().queue.len()
     }
 
-    /// For a busy reader: takes the first item, if `is_wanted` accepts it.
+    /// Pops the first item without waiting, if `is_wanted` accepts it.
     pub fn pop_if(&self, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
         let queue = &mut self.lock().queue;
         if is_wanted(queue.front()?) { queue.pop_front() } else { None }
     }
 
-    /// Refuses new items. The reader still gets the waiting ones.
+    /// Rejects further pushes. The reader still receives the queued items.
     pub fn close(&self) {
         let mut inner = self.lock();
         inner.closed = true;
@@ -211,7 +214,7 @@ impl<T: Send> Mailbox<T> {
 
     #[inline]
     pub fn poll_batch(&self, cx: &mut Context<'_>, into: &mut Vec<T>, max: usize) -> Poll<bool> {
-        // Every push and `close` clear `waiting`: while it is set, nothing has changed.
+        // Lock-free fast path: every push and `close` clears `waker_ptr`, so while it is set, nothing has changed.
         let waiting = self.0.waiting.load(Ordering::Acquire);
         if !waiting.is_null() && ptr::eq(waiting, cx.waker().data()) {
             return Poll::Pending;
@@ -229,7 +232,8 @@ impl<T: Send> Mailbox<T> {
                 Some(waker) => waker.clone_from(cx.waker()),
                 none => *none = Some(cx.waker().clone()),
             }
-            // The data of the clone, not of `cx`: no other waker can have it while the clone lives.
+            // Store the cloned waker's data pointer, not that of `cx`: no other waker can reuse it while the clone
+            // lives.
             let reader = inner.reader.as_ref().map_or(ptr::null(), Waker::data);
             self.0.waiting.store(reader.cast_mut(), Ordering::Release);
             inner.unbroken = 0;
@@ -242,7 +246,7 @@ impl<T: Send> Mailbox<T> {
             return Poll::Pending;
         }
         inner.unbroken += 1;
-        // Most batches have one item, for which `drain` does too much.
+        // Most batches have one item, for which `pop_front` is cheaper than `drain`.
         let queue = &mut inner.queue;
         into.extend((0..max).map_while(|_| queue.pop_front()));
         Poll::Ready(true)

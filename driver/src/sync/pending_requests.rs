@@ -1,10 +1,9 @@
 //! Client requests that wait for the core: assigns a ticket to each and delivers the reply.
 //!
-//! A ticket contains a slot and its generation, so a reply to a request that was dropped finds no waiter and is
-//! discarded.
+//! A ticket contains a slot and its generation, so a reply to a dropped request finds no waiter and is discarded.
 //!
-//! A member that stops refuses new requests first, which promises that they had no effect. The core may have proposed
-//! those that wait, so they get their answer, or an error that leaves their outcome open.
+//! A stopping member first rejects new requests, which guarantees that they had no effect. Requests in flight may have
+//! been proposed, so they get their response, or an error that leaves their outcome indeterminate.
 use crate::sync::{
     latch::Latch,
     mailbox::{Mailbox, Refused},
@@ -21,7 +20,7 @@ use std::{
 pub struct PendingRequests {
     inbox: Mailbox<Input>,
     slots: Arc<Mutex<Slots>>,
-    /// [`Runtime::wake_after_batch`](crate::Runtime::wake_after_batch).
+    /// Schedules the core's wake-up; see [`Runtime::wake_after_batch`](crate::Runtime::wake_after_batch).
     ring: fn(Waker),
 }
 
@@ -30,7 +29,7 @@ struct Slots {
     slots: Vec<Slot>,
     free: Vec<u32>,
     is_closed: bool,
-    /// Opens when the requests are closed and none waits any more.
+    /// A latch that opens after `close`, once no request is in flight.
     drained: Latch,
 }
 
@@ -40,16 +39,16 @@ struct Slot {
     timing: Timing,
 }
 
-/// When a request passed through the core. Zero for turns that did not take place.
+/// Timestamps of a request's passage through the core. Zero for a stage that it did not reach.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
-    /// Beginning of the turn that took the request.
+    /// Start of the turn that dequeued the request.
     pub taken: Moment,
-    /// The turn that answered it.
+    /// The turn that produced the request's response.
     pub answered: Turn,
 }
 
-/// Beginning and end of a turn.
+/// The start and end time of one turn of the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
     pub begun: Moment,
@@ -57,9 +56,9 @@ pub struct Turn {
 }
 
 pub enum Resolved {
-    /// With the waker of the caller, if that waits already.
+    /// The reply was stored. Carries the caller's waker, if the caller is already waiting.
     Delivered(Option<Waker>),
-    /// The caller has gone, and leaves these reads.
+    /// The caller dropped the request. Carries the reply's deferred reads, if it has any.
     Abandoned(Option<Box<Deferred>>),
 }
 
@@ -78,12 +77,12 @@ impl PendingRequests {
         self.slots.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Sends an input to the core and waits for the reply. Fails at once if the inbox is full.
+    /// Sends an input to the core and waits for the reply. Fails immediately if the inbox is full.
     pub async fn ask(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
         self.ask_timed(input).await.0
     }
 
-    /// Like [`PendingRequests::ask`], and tells when the request was taken and answered.
+    /// Like [`PendingRequests::request`], but also returns when the core dequeued the request and responded.
     pub async fn ask_timed(&self, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
         match self.ticket(false) {
             Some(answer) => self.send(answer, input).await,
@@ -91,7 +90,7 @@ impl PendingRequests {
         }
     }
 
-    /// Like [`PendingRequests::ask`], for a request that is part of the stop itself.
+    /// Like [`PendingRequests::request`], but allowed after `close`, for requests that are part of the shutdown.
     pub async fn ask_closed(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
         let answer = self.ticket(true).expect("it is given to all");
         self.send(answer, input).await.0
@@ -111,7 +110,7 @@ impl PendingRequests {
         (Err(error), Timing::default())
     }
 
-    /// Notes that a turn that began `now` takes these requests.
+    /// Records that the turn starting at `now` dequeued these requests.
     pub fn taken(&self, tickets: impl Iterator<Item = Ticket>, now: Moment) {
         let mut tickets = tickets.peekable();
         if tickets.peek().is_none() {
@@ -152,12 +151,12 @@ impl PendingRequests {
         drained.inspect(Latch::open);
     }
 
-    /// Opens when the requests are closed and every one of them has its answer, or its caller has gone.
+    /// A latch that opens after `close`, once every request has its response or was dropped by its caller.
     pub fn drained(&self) -> Latch {
         self.lock().drained.clone()
     }
 
-    /// Refuses all later requests, and ends the waiting ones with `error`.
+    /// Rejects all later requests, and fails the requests in flight with `error`.
     pub fn stop(&self, error: &ClientError) {
         self.close();
         let wakers: Vec<Waker> = self.lock().slots.iter_mut().filter_map(|slot| slot.stop(error)).collect();
@@ -166,18 +165,18 @@ impl PendingRequests {
         }
     }
 
-    /// The number of slots, which never shrinks: the highest number of requests that ever waited at once.
+    /// The number of slots, which never shrinks: the peak number of concurrent requests.
     pub fn slots(&self) -> usize {
         self.lock().slots.len()
     }
 
-    /// The number of requests that wait now.
+    /// The number of requests in flight.
     pub fn waiting(&self) -> usize {
         let slots = self.lock();
         slots.slots.len() - slots.free.len()
     }
 
-    /// None if the requests are closed and `if_closed` is not set.
+    /// Allocates a slot and its ticket. Returns `None` after `close`, unless `even_if_closed` is set.
     fn ticket(&self, if_closed: bool) -> Option<Answer> {
         let mut slots = self.lock();
         if slots.is_closed && !if_closed {
@@ -196,7 +195,7 @@ impl PendingRequests {
 }
 
 impl Slots {
-    /// The latch to open now, without this lock.
+    /// The `drained` latch, if it is due to open. The caller opens it after releasing the lock.
     fn if_drained(&self) -> Option<Latch> {
         (self.is_closed && self.free.len() == self.slots.len()).then(|| self.drained.clone())
     }

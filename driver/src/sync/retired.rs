@@ -1,21 +1,23 @@
 //! Frees replaced state updates on the right thread.
 //!
-//! The last reference to an update frees its changes, and the tree nodes that later writes have copied. If a reader or a hub
-//! drops it, the nodes and their reference counts travel between cores with every batch. So the core's thread keeps a
-//! replaced update until the others have let go. A large update would take too long there, and goes to a worker.
+//! Dropping the last reference to an update frees its changes, and the tree nodes that later writes have copied. If a
+//! reader or a hub does that, the nodes and their reference counts bounce between CPU caches with every batch. So the
+//! core's thread keeps a replaced update until all other references are gone. A large update would stall that thread,
+//! and is freed on a worker.
 use crate::Runtime;
 use detcd_core::{Limits, StateUpdate};
 use std::{mem, sync::Arc};
 
-/// Hubs let go of an update when they take the next. A reader that holds it longer frees it itself.
+/// How many replaced updates to retain. Hubs release an update when they receive the next; a reader that holds an
+/// update longer frees it itself.
 const KEPT: usize = 2;
 
 pub struct Retired {
-    /// The oldest first.
+    /// The replaced updates that are not freed yet, oldest first.
     updates: Vec<Arc<StateUpdate>>,
-    /// The most changes that a turn makes without a large entry.
+    /// The maximum number of changes in a turn that applies no large entry.
     changes_max: usize,
-    /// The most records that the work which they earn removes.
+    /// The maximum number of records that compaction removes in the background work for `changes_max` changes.
     removed_max: u64,
 }
 
@@ -25,10 +27,10 @@ impl Retired {
         Retired { updates: Vec::new(), changes_max, removed_max: (limits.upkeep * changes_max) as u64 }
     }
 
-    /// Whether freeing `replaced` can take longer than a turn may.
+    /// Whether freeing `replaced` may take too long to do within a turn.
     fn is_large(&self, replaced: &StateUpdate, successor: &StateUpdate) -> bool {
         let changes_much = |update: &StateUpdate| update.is_jump || update.changes.len() > self.changes_max;
-        // The slices of a compaction publish nothing, so the last view holds every record that they have removed.
+        // Compaction steps publish no update, so the replaced view still holds every record that they removed.
         let removed = successor.tally.compacted_records.saturating_sub(replaced.tally.compacted_records);
         changes_much(replaced) || changes_much(successor) || removed > self.removed_max
     }
@@ -42,7 +44,8 @@ impl Retired {
         }
     }
 
-    /// Called after each turn.
+    /// Frees the updates that have no other reference, and releases the oldest beyond the limit. Called after each
+    /// turn.
     pub fn free_unused(&mut self) {
         self.updates.retain(|update| Arc::strong_count(update) > 1);
         self.updates.drain(..self.updates.len().saturating_sub(KEPT));

@@ -5,7 +5,7 @@
 //! | first byte | then | meaning |
 //! |---|---|---|
 //! | 0 | nothing | heartbeat |
-//! | 1 | u64 count; for each entry u64 length, `raftpb.Entry`; u64 commit | entries that continue the previous ones |
+//! | 1 | u64 count; for each entry u64 length, `raftpb.Entry`; u64 commit | entries that continue the previous frame |
 //! | 2 | u64 length, `raftpb.Message` | any MsgApp |
 //!
 //! Frame 1 omits what both ends know: the term and index of the previous entry. The `message` stream has one frame, u64
@@ -49,9 +49,9 @@ impl std::error::Error for FrameError {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// Carries MsgApp only.
+    /// etcd's `msgapp` stream, which carries only MsgApp.
     Append,
-    /// Carries all other messages.
+    /// etcd's `message` stream, which carries all other Raft messages.
     Message,
 }
 
@@ -104,7 +104,7 @@ impl Encoder {
                     put(entry, out);
                 }
                 out.put_u64(message.commit);
-                // Counts entries, as the decoder does.
+                // Advance the index by the entry count, exactly as the decoder does.
                 self.position.index += message.entries.len() as u64;
             }
             Stream::Append => {
@@ -121,7 +121,7 @@ impl Encoder {
         self.position.index == message.index
             && self.position.term == message.log_term
             && message.log_term == message.term
-            // The short frame has no place for the following fields.
+            // The short frame cannot encode the following fields.
             && message.context.is_none()
             && message.snapshot.is_none()
             && message.vote == 0
@@ -218,7 +218,7 @@ impl Decoder {
             index: self.position.index,
             ..Message::default()
         };
-        // `measure` has checked all lengths in the frame.
+        // `scan_frame` has checked all lengths in the frame.
         let count = frame.get_u64();
         for _ in 0..count {
             let length = usize::try_from(frame.get_u64()).unwrap_or(usize::MAX);
@@ -230,14 +230,14 @@ impl Decoder {
     }
 }
 
-/// Walks over a frame's lengths. `at`: the known length of the frame, which can exceed the received bytes.
+/// Scans a frame's length prefixes. `offset` is the frame's length as known so far, and can exceed the received bytes.
 struct Cursor<'a> {
     bytes: &'a [u8],
     at: u64,
 }
 
 impl Cursor<'_> {
-    /// Covers `length` more bytes; false if they are not all here yet.
+    /// Advances by `length` bytes. Returns false if they have not all arrived yet.
     fn skip(&mut self, length: u64) -> bool {
         self.at = self.at.saturating_add(length);
         self.at <= self.bytes.len() as u64
@@ -252,7 +252,7 @@ impl Cursor<'_> {
         Some(u64::from_be_bytes(*eight))
     }
 
-    /// Skips a length and the bytes that follow it; false if they are not all here yet.
+    /// Skips a length prefix and its payload. Returns false if they have not fully arrived yet.
     fn length_prefixed(&mut self) -> Result<bool, FrameError> {
         let Some(length) = self.u64() else { return Ok(false) };
         if length > MESSAGE_BYTES_MAX || self.at.saturating_add(length) > 2 * MESSAGE_BYTES_MAX {

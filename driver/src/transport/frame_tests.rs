@@ -84,7 +84,7 @@ fn an_append_after_a_term_change_or_a_gap_is_a_full_message() {
         append(2, 2, 5, vec![], 5),                   // short, no entries
         append(3, 2, 5, vec![entry(3, 6, b"b")], 5),  // a new term
         append(3, 3, 6, vec![entry(3, 7, b"c")], 6),  // short
-        append(3, 3, 9, vec![entry(3, 10, b"d")], 6), // a gap
+        append(3, 3, 9, vec![entry(3, 10, b"d")], 6), // a gap in the indexes
     ];
     let kinds: Vec<u8> = {
         let (mut encoder, mut kinds) = (Encoder::new(Stream::Append), vec![]);
@@ -126,7 +126,7 @@ fn forged_lengths_allocate_nothing() {
     let all = [0xff; 8];
     assert_eq!(read_all(Stream::Message, &all, 8), Err(FrameError::TooLong(u64::MAX)));
     assert_eq!(read_all(Stream::Append, &[&[2], &all[..]].concat(), 9), Err(FrameError::TooLong(u64::MAX)));
-    // The count alone must not allocate.
+    // A huge entry count must not allocate before the entries arrive.
     assert_eq!(read_all(Stream::Append, &[&[1], &all[..]].concat(), 9), Ok(vec![]));
     let one_of_many = [&[1], &all[..], &[0; 7], &[2, 8], &[0; 1]].concat();
     assert_eq!(read_all(Stream::Append, &one_of_many, 100), Ok(vec![]));
@@ -153,7 +153,7 @@ fn corrupt_frames_do_not_panic() {
                 bytes[at] ^= 1 << rng.below(8);
             }
             bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize);
-            // Any result is fine.
+            // Decoding may succeed or fail; it only must not panic.
             read_all(stream, &bytes, 1 + rng.below(40) as usize).ok();
         }
     }

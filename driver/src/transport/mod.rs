@@ -1,9 +1,9 @@
-//! The policy of peer links: which connection a Raft message takes, queues and drops, timeouts, redials, and who counts as a
-//! peer. It follows etcd's `rafthttp`.
+//! The policy of peer links: which connection a Raft message takes, queues and drops, timeouts, redials, and who counts
+//! as a peer. It follows etcd's `rafthttp`.
 //!
-//! [`Transport`] is a state machine without tasks or I/O. Each runtime builds its [`Net`](crate::Net) from a transport and
-//! its own [`Wire`], so the simulator runs the policy and the framing that ship. HTTP, TLS and dial timeouts are below the
-//! wire. Calls and snapshots use connections of their own, and take only the peer's URL from here.
+//! [`Transport`] is a state machine without tasks or I/O. Each runtime builds its [`Net`](crate::Net) from a transport
+//! and a [`Wire`] implementation, so the simulator runs the production policy and framing. HTTP, TLS and dial timeouts
+//! belong to the wire. Peer calls and snapshots use separate connections, and take only the peer's URL from here.
 mod frame;
 mod peer;
 mod reader;
@@ -34,7 +34,8 @@ pub struct Transport<W> {
     /// The members named by an earlier `set_peers`, but not by the last.
     dropped: BTreeSet<MemberId>,
     removed: BTreeSet<MemberId>,
-    /// `None` without peers: a lone member needs no timer.
+    /// The next tick of the timer for stream timeouts and heartbeats. `None` without peers: a lone member needs no
+    /// timer.
     next_beat: Option<Moment>,
     beats: u64,
 }
@@ -45,11 +46,11 @@ struct Local<W> {
     settings: Settings,
     wire: W,
     connections: u64,
-    /// The pending request for a tick.
+    /// The deadline of the pending [`Wire::wake_at`] request.
     wake: Option<Moment>,
 }
 
-/// A member that sends a request, as it introduces itself.
+/// The ID and peer URLs that the sender of a request claims.
 #[derive(Clone, Debug)]
 pub struct Sender {
     pub id: MemberId,
@@ -70,7 +71,7 @@ impl<W: Wire> Local<W> {
     }
 }
 
-/// The member's side.
+/// Methods that the member calls.
 impl<W: Wire> Transport<W> {
     pub fn new(me: MemberId, settings: Settings, wire: W) -> Transport<W> {
         Transport {
@@ -142,7 +143,7 @@ impl<W: Wire> Transport<W> {
         self.peers.get(&peer)?.url()
     }
 
-    /// A dial of this URL has failed: the peer's next URL is tried from now on.
+    /// Reports a failed dial of a URL, so that the peer's next URL is tried from now on.
     pub fn avoid_url(&mut self, peer: MemberId, failed: &str) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.avoid_url(failed);
@@ -155,10 +156,10 @@ impl<W: Wire> Transport<W> {
     }
 }
 
-/// The wire's side.
+/// Methods that the [`Wire`] calls.
 impl<W: Wire> Transport<W> {
-    /// A member requests a stream of the messages from `receiver`. The wire sends the stream under the returned ID, and calls
-    /// `failed` when its connection ends.
+    /// Handles a peer's request for a stream of the messages from `receiver`. The wire serves the stream under the
+    /// returned ID, and calls `on_failed` when its connection closes.
     pub fn accept(
         &mut self,
         sender: &Sender,
@@ -176,7 +177,7 @@ impl<W: Wire> Transport<W> {
         Ok(peer.attach(&mut self.local, stream))
     }
 
-    /// A member has posted a message.
+    /// Handles a Raft message that a peer sent in a POST request.
     pub fn accept_post(&mut self, sender: Option<&Sender>, body: Bytes) -> Result<(), Refusal> {
         let bytes = body.len() as u64;
         let message = Message::decode(body).map_err(|_| Refusal::Malformed)?;
@@ -196,8 +197,8 @@ impl<W: Wire> Transport<W> {
         Ok(())
     }
 
-    /// Adds an unknown sender as a peer. A new member can get messages from a leader that its own log does not contain yet,
-    /// and has to respond.
+    /// Adds an unknown sender as a peer. A new member can get messages from a leader that is not in its log yet, and
+    /// has to respond.
     fn learn(&mut self, Sender { id, urls }: &Sender) {
         let is_known =
             *id == self.local.me || self.is_peer(*id) || self.dropped.contains(id) || self.is_removed(*id);
@@ -208,12 +209,12 @@ impl<W: Wire> Transport<W> {
         }
     }
 
-    /// Up to `bytes_max` bytes of an accepted stream; `None` until the next [`Wire::flush`].
+    /// Takes up to `bytes_max` bytes to send on an accepted stream. After `None`, wait for the next [`Wire::flush`].
     pub fn next_chunk(&mut self, id: ConnectionId, bytes_max: usize) -> Option<Bytes> {
         self.peers.get_mut(&id.peer)?.next_chunk(id, bytes_max)
     }
 
-    /// The peer has accepted a dialled stream.
+    /// Called when the peer has accepted a stream that this member dialled.
     pub fn opened(&mut self, id: ConnectionId) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
             peer.opened(&mut self.local, id);
@@ -226,21 +227,21 @@ impl<W: Wire> Transport<W> {
         }
     }
 
-    /// The peer has accepted a posted message.
+    /// Called when the peer has accepted a message sent by POST.
     pub fn posted(&mut self, id: ConnectionId) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
             peer.posted(&mut self.local, id);
         }
     }
 
-    /// A connection of any kind has ended.
+    /// Called when a stream or a POST has failed or was closed.
     pub fn failed(&mut self, id: ConnectionId, failure: &Failure) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
             peer.failed(&mut self.local, id, failure);
         }
     }
 
-    /// Does what is due. An early or extra tick does no harm.
+    /// Runs the timeouts, heartbeats and redials that are due. An early or extra call is harmless.
     pub fn tick(&mut self) {
         let (now, local) = (self.local.wire.now(), &mut self.local);
         local.wake = None;

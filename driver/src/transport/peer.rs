@@ -1,7 +1,8 @@
-//! The link to one peer: two streams in each direction, and posts while the peer has no stream.
+//! The link to one peer: two streams in each direction, and POST requests (etcd's pipeline) while there is no stream to
+//! the peer.
 //!
-//! Sending never blocks. A message that cannot be sent is dropped and reported as `Lost`, so that the core probes instead of
-//! waiting for a response.
+//! Sending never blocks. A message that cannot be sent is dropped and reported as `Lost`, so that the core probes
+//! instead of waiting for a response.
 use super::{ConnectionId, Failure, LinkMeters, Local, Note, Stream, Wire, reader::Reader, writer::Writer};
 use crate::Arrival;
 use bytes::Bytes;
@@ -15,9 +16,9 @@ use std::{collections::VecDeque, sync::Arc};
 pub struct Peer {
     id: MemberId,
     pub meters: Arc<LinkMeters>,
-    /// The URL to use is first.
+    /// The peer's URLs, with the URL in use first.
     urls: Vec<String>,
-    /// Both indexed by [`Stream`].
+    /// The inbound streams. `readers` and `writers` are both indexed by [`Stream`].
     readers: [Reader; 2],
     writers: [Option<Writer>; 2],
     posts: Vec<Post>,
@@ -26,7 +27,8 @@ pub struct Peer {
     next_report: Moment,
 }
 
-/// A post in flight. It is never retried: the peer may have the message, and a repeated `MsgProp` is proposed twice.
+/// A POST request in flight. It is never retried: the peer may have the message, and a repeated `MsgProp` is proposed
+/// twice.
 struct Post {
     id: ConnectionId,
     url: String,
@@ -53,7 +55,7 @@ impl Peer {
     pub fn close<W: Wire>(&mut self, local: &mut Local<W>) {
         let readers = self.readers.iter().filter_map(Reader::id);
         readers.chain(self.posts.iter().map(|post| post.id)).for_each(|id| local.wire.close(id));
-        // The last messages may tell a member of its removal, or transfer the leadership.
+        // Flush the queued messages: they may tell a member of its removal, or transfer the leadership.
         for writer in self.writers.iter_mut().flatten() {
             local.wire.finish(writer.id, writer.next_chunk(local.settings.last_bytes).unwrap_or_default());
         }
@@ -79,7 +81,7 @@ impl Peer {
         }
     }
 
-    /// Moves the URL to the end, once for all connections that failed with it.
+    /// Rotates to the next URL if `failed` is in use, so that several failures of one URL rotate only once.
     pub fn avoid_url(&mut self, failed: &str) {
         if self.url() == Some(failed) {
             self.urls.rotate_left(1);
@@ -144,7 +146,8 @@ impl Peer {
         }
     }
 
-    /// `Lost` also ends the link for the core, so `Linked` follows while a stream is open.
+    /// Reports dropped messages to the core, rate-limited. The core treats `Lost` as a disconnect, so `Linked` follows
+    /// if a stream is still open.
     fn report_lost<W: Wire>(&mut self, local: &mut Local<W>, messages: usize) {
         self.meters.sent_failures.add(messages as u64);
         let now = local.wire.now();
@@ -225,7 +228,7 @@ impl Peer {
     fn fail_reader<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, why: &str, is_silent: bool) {
         let reader = self.readers.iter_mut().find(|reader| reader.id() == Some(id));
         let Some(connection) = reader.and_then(|reader| reader.fail(local, why)) else { return };
-        // A stream that was closed or reset says nothing against its URL.
+        // Switch URLs only after a timeout or a failed dial. A stream that was closed or reset did reach the peer.
         if is_silent || !connection.is_open() {
             self.avoid_url(&connection.url);
         }

@@ -12,14 +12,14 @@ pub struct Reader {
     connection: Option<Connection>,
     /// The earliest moment for the next dial.
     next_dial: Moment,
-    /// The last failure that was noted since the stream was open.
+    /// The last failure reported since the stream was last open, to suppress repeated log lines.
     noted: String,
 }
 
 pub struct Connection {
     id: ConnectionId,
     pub url: String,
-    /// `None` until the peer has accepted the stream.
+    /// The stream's decoder; `None` until the peer has accepted the stream.
     decoder: Option<Decoder>,
     silent_beats: u64,
 }
@@ -86,7 +86,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Counts a beat. Returns the connection's ID if the read timeout has passed.
+    /// Counts a timer tick. Returns the connection's ID if its read timeout has expired.
     pub fn beat<W>(&mut self, local: &Local<W>) -> Option<ConnectionId> {
         let connection = self.connection.as_mut().filter(|connection| connection.is_open())?;
         connection.silent_beats += 1;

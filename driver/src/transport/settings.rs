@@ -1,28 +1,28 @@
-//! Sizes and timeouts of peer links. The simulator draws small values, so that short runs reach them.
+//! Limits and timeouts of peer links. The simulator picks small values, so that short runs hit the limits.
 use detcd_core::{SeededBugs, Span};
 
-/// Beats per [`Settings::TIMEOUT`]. Timeouts count beats instead of time: after a pause of the process, the bytes that wait
-/// in its sockets are read before any stream counts as silent.
+/// Timer ticks per [`Settings::TIMEOUT`]. Timeouts count ticks instead of elapsed time, so that after a process pause
+/// the bytes buffered in sockets are read before any stream times out.
 const BEATS: u64 = 6;
 
-/// Beats between two heartbeats of a stream: three per timeout, as in etcd.
+/// Timer ticks between two heartbeats of a stream: three heartbeats per timeout, as in etcd.
 pub(super) const HEARTBEAT_BEATS: u64 = BEATS / 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Messages queued for a stream. More are dropped.
+    /// Maximum number of messages queued for a stream. Further messages are dropped.
     pub stream_queue: usize,
-    /// Messages queued for posts. More are dropped.
+    /// Maximum number of messages queued for sending by POST. Further messages are dropped.
     pub post_queue: usize,
-    /// Posts in flight to one peer.
+    /// Maximum number of POST requests in flight to one peer.
     pub posts: usize,
-    /// Peers that the membership does not name.
+    /// Maximum number of peers that were learned from their requests and are not in the membership.
     pub learned_peers: usize,
-    /// Queued bytes that a stream still sends when its peer is closed.
+    /// Maximum number of queued bytes that a stream flushes when its peer link is closed.
     pub last_bytes: usize,
     /// A stream that receives no byte for this long is dialled again.
     pub read_timeout: Span,
-    /// A stream whose connection takes no byte for this long is closed.
+    /// A stream whose writes make no progress for this long is closed.
     pub write_timeout: Span,
     /// Minimum time between two dials of a stream.
     pub redial_interval: Span,
@@ -53,12 +53,14 @@ impl Settings {
     /// etcd's default and minimum for the read and write timeouts.
     pub const TIMEOUT: Span = Span::secs(5);
 
-    /// A longer read timeout does not slow the heartbeats, because a peer may use the default.
+    /// The interval between timer ticks. A longer read timeout does not slow the heartbeats, because a peer may use the
+    /// default.
     pub(super) fn beat(&self) -> Span {
         Span((self.read_timeout.min(Settings::TIMEOUT).0 / BEATS).max(1))
     }
 
-    /// Whether this many beats in a row surely span the timeout. The first may come right after the last progress.
+    /// Whether `ticks` consecutive timer ticks are sure to span `timeout`. The first tick may come right after the last
+    /// progress.
     pub(super) fn has_passed(&self, timeout: Span, beats: u64) -> bool {
         beats > timeout.0 / self.beat().0
     }

@@ -1,4 +1,4 @@
-//! One transport on a scripted wire.
+//! Tests of a single transport on a mock wire.
 use super::{frame::Encoder, *};
 use bytes::BytesMut;
 use detcd_core::Span;
@@ -8,7 +8,7 @@ const ME: MemberId = MemberId(1);
 const PEER: MemberId = MemberId(2);
 const RESET: Failure = Failure::Other(std::borrow::Cow::Borrowed("reset"));
 
-/// Writes down what the transport asks for.
+/// A [`Wire`] that records the transport's calls.
 #[derive(Default)]
 struct Script {
     now_ms: u64,
@@ -63,7 +63,7 @@ impl Transport<Script> {
         assert_eq!(std::mem::take(&mut self.wire().calls), calls);
     }
 
-    /// Lets time pass, with the ticks that were requested.
+    /// Advances the clock to `ms`, running each tick that the transport requested.
     fn run_until(&mut self, ms: u64) {
         while let Some(at) = self.wire().wake.take_if(|at| at.0 <= ms * 1_000_000) {
             self.wire().now_ms = at.0.div_ceil(1_000_000);

@@ -1,37 +1,38 @@
-//! The port below the [`Transport`](super::Transport): connections that carry bytes.
+//! The interface below the [`Transport`](super::Transport): connections that carry bytes.
 use super::{LinkMeters, Stream};
 use crate::Arrival;
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment};
 use std::{borrow::Cow, sync::Arc};
 
-/// A runtime's connections. No method blocks or calls the transport: outcomes come later, as calls of the transport's
-/// methods.
+/// A runtime's peer connections. No method blocks or re-enters the transport: results arrive later, as calls of the
+/// transport's methods.
 ///
-/// A connection delivers its bytes in order and unchanged, in pieces of any size. It may end at any byte, and may go silent
-/// without ending.
+/// A connection delivers its bytes in order and unchanged, in chunks of any size. It may close at any byte, and may
+/// stall without closing.
 pub trait Wire {
     fn now(&self) -> Moment;
-    /// Calls `tick` at this moment or later. Replaces the previous request.
+    /// Schedules a call of the transport's `tick` at `at` or later. Replaces the previous request.
     fn wake_at(&mut self, at: Moment);
-    /// Requests the stream that carries the peer's messages to this member. Within a bounded time the wire calls `opened`
-    /// or `failed`; after `opened`, it calls `received` until it calls `failed`.
+    /// Requests the stream that carries the peer's messages to this member. Within a bounded time the wire calls
+    /// `on_opened` or `on_failed`; after `on_opened`, it calls `on_received` until it calls `on_failed`.
     fn dial(&mut self, id: ConnectionId, url: &str, stream: Stream);
-    /// Sends one encoded message as a request. Within a bounded time the wire calls `posted` or `failed`.
+    /// Sends one encoded message as a POST request. Within a bounded time the wire calls `on_posted` or `on_failed`.
     fn post(&mut self, id: ConnectionId, url: &str, body: Bytes);
-    /// An accepted stream has bytes to send. The wire calls `next_chunk` whenever the connection has room, until that returns
-    /// `None`.
+    /// Signals that an accepted stream has bytes to send. The wire calls `next_chunk` whenever the connection is
+    /// writable, until that returns `None`.
     fn flush(&mut self, id: ConnectionId);
-    /// Ends an accepted stream in good order, after these bytes.
+    /// Sends `last_bytes` on an accepted stream, then closes it gracefully.
     fn finish(&mut self, id: ConnectionId, last_bytes: Bytes);
-    /// Releases a connection immediately. Every ID gets one `finish` or `close`, also after `posted` and `failed`.
+    /// Releases a connection immediately. Every ID gets one `finish` or `close`, even after `on_posted` or `on_failed`.
     fn close(&mut self, id: ConnectionId);
-    /// Queues an arrival for [`Net::recv`](crate::Net::recv).
+    /// Queues a message or link event for [`Net::recv`](crate::Net::recv).
     fn deliver(&mut self, arrival: Arrival);
     fn note(&mut self, peer: MemberId, note: Note<'_>);
 }
 
-/// A stream or a post. IDs are never reused, so the transport can ignore late news of a closed connection.
+/// Identifies a stream or a POST request. IDs are never reused, so the transport can ignore late events of a closed
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId {
     pub peer: MemberId,
@@ -43,7 +44,7 @@ pub struct ConnectionId {
 pub enum Failure {
     /// The peer responded with [`Refusal::Removed`].
     Removed,
-    /// Any other cause, as a message for the log.
+    /// Any other connection failure, with a message for the log.
     Other(Cow<'static, str>),
 }
 
@@ -59,10 +60,10 @@ pub enum Refusal {
     Malformed,
 }
 
-/// News of a peer, for logs and counters.
+/// An event on a peer link, for logs and metrics.
 #[derive(Clone, Copy, Debug)]
 pub enum Note<'a> {
-    /// `is_learned`: the membership does not name the peer yet.
+    /// A peer was added. `is_learned`: it is known from its request, and is not in the membership yet.
     Added {
         urls: &'a [String],
         is_learned: bool,
@@ -73,7 +74,7 @@ pub enum Note<'a> {
         stream: Stream,
         url: &'a str,
     },
-    /// Not repeated while dials fail for the same reason.
+    /// A stream from the peer failed. Reported only once while redials fail for the same reason.
     StreamFailed {
         stream: Stream,
         url: &'a str,
@@ -81,9 +82,9 @@ pub enum Note<'a> {
     },
     /// The first stream from the peer has opened.
     Active,
-    /// The last stream from the peer has ended.
+    /// The last stream from the peer has closed.
     Inactive,
-    /// A message found its queue full.
+    /// A message was dropped because its send queue was full.
     QueueFull {
         has_stream: bool,
     },

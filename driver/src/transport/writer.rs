@@ -8,9 +8,9 @@ pub struct Writer {
     pub id: ConnectionId,
     encoder: Encoder,
     queue: VecDeque<Box<Message>>,
-    /// Encoded frames that the connection has not taken yet.
+    /// Encoded frames that are not written to the connection yet.
     encoded: BytesMut,
-    /// Beats since the connection last took bytes, while bytes were waiting.
+    /// Timer ticks during which data was pending but the connection accepted none.
     stalled_beats: u64,
 }
 
@@ -28,7 +28,8 @@ impl Writer {
         self.queue.len()
     }
 
-    /// Messages are encoded only when the connection has room, so a turn of the core never pays for a copy.
+    /// Queues a message. It is encoded only when the connection is writable, so a turn of the core never pays for the
+    /// copy.
     pub fn push(&mut self, message: Box<Message>) {
         self.queue.push_back(message);
     }
@@ -49,7 +50,7 @@ impl Writer {
         (len > 0).then(|| self.encoded.split_to(len).freeze())
     }
 
-    /// Counts a beat. True if the write timeout has passed.
+    /// Counts a timer tick. Returns true if the write timeout has expired.
     pub fn beat(&mut self, settings: &Settings) -> bool {
         self.stalled_beats += u64::from(!self.is_idle());
         settings.has_passed(settings.write_timeout, self.stalled_beats)

@@ -1,7 +1,7 @@
-//! Encodes heavy watch events on a worker thread, once for all streams that wait for them.
+//! Encodes large batches of watch events on a worker thread, once for all streams that wait for them.
 //!
-//! A job starts whether or not its clients read, because a draft holds records and mapped files. The outboxes bound the
-//! number of jobs: a job stops when no reply refers to it.
+//! A job starts whether or not its clients read, because unencoded events pin records and mmapped files. The outboxes
+//! bound the number of jobs: a job stops when no reply refers to it.
 use crate::Runtime;
 use bytes::Bytes;
 use detcd_core::{
@@ -19,9 +19,9 @@ struct Encoding(Mutex<State>);
 
 #[derive(Debug)]
 enum State {
-    /// The tasks of the streams that wait.
+    /// The job is still encoding. Holds the wakers of the waiting streams.
     Running(Vec<Waker>),
-    /// `None` if the job was dropped.
+    /// The encoded events, or `None` if the job was dropped.
     Ended(Option<Bytes>),
 }
 
@@ -36,7 +36,8 @@ impl Deferred for Encoding {
         match &mut *self.lock() {
             State::Ended(bytes) => Poll::Ready(bytes.clone()),
             State::Running(waiting) => {
-                // A search of all wakers would cost the square of the streams; a duplicate costs one poll.
+                // Check only the last waker: searching all would be quadratic in the number of streams, while a
+                // duplicate costs one poll.
                 if waiting.last().is_none_or(|last| !last.will_wake(cx.waker())) {
                     waiting.push(cx.waker().clone());
                 }
@@ -46,7 +47,7 @@ impl Deferred for Encoding {
     }
 }
 
-/// Publishes the result on drop, so that no stream waits for a job that a stopping runtime has dropped.
+/// An encoding job. Publishes its result on drop, so that no stream hangs if a stopping runtime drops the job.
 struct Job {
     encoding: Weak<Encoding>,
     result: Option<Bytes>,
@@ -74,7 +75,7 @@ impl Job {
     }
 }
 
-/// Events that `watch_parts` encodes.
+/// Watch events that are not encoded up front: `front::watch_parts` encodes them incrementally.
 #[derive(Debug)]
 struct Streamed(Draft);
 
@@ -88,9 +89,10 @@ impl Deferred for Streamed {
     }
 }
 
-/// `unread_max`: the budget of unread responses, if there is a memory limit.
+/// Starts encoding the events on a worker, or leaves a very large batch to be streamed. `unread_max` is the budget for
+/// unread responses, if there is a memory limit.
 pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits, unread_max: Option<u64>) -> Arc<dyn Deferred> {
-    // The size of more events than a turn visits is only a guess.
+    // Beyond `watch_fan_out_changes` events, `size` is only an estimate, so such a batch is streamed too.
     let (len, size) = draft.extent();
     if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch_fan_out_changes) {
         return Arc::new(Streamed(draft));

@@ -1,5 +1,5 @@
-//! Runs the watch hubs, each on its own task, and connects them to the streams of clients. A slow watcher fills its
-//! own outbox and delays no other stream.
+//! Runs each watch hub on a separate task, and connects the hubs to client streams. A slow watcher fills only its
+//! stream's outbox and delays no other stream.
 use crate::{
     Runtime,
     budget::{Account, Charge, Unread, Waiter},
@@ -31,15 +31,15 @@ use std::{
 
 pub(crate) enum HubMessage {
     Hub(HubInput),
-    /// A new stream, and the way to its client.
+    /// Registers a new watch stream, with the handle through which its client gets responses.
     Open {
         stream: StreamId,
         require_leader: bool,
         outlet: Weak<HubStream>,
     },
-    /// Stands for the updates that [`Backlog`] did not admit.
+    /// A placeholder for the updates that overflowed the [`UpdateBacklog`]: the hub skips to the newest update.
     Skip,
-    /// Causes a turn, after which the hub answers its probe.
+    /// Triggers a turn, after which the hub reports its collection sizes to its `SizeProbe`.
     Measure,
 }
 
@@ -58,7 +58,7 @@ pub struct WatchHubs {
 }
 
 impl WatchHubs {
-    /// Creates the hubs, which start at the state `first`, and their loops.
+    /// Creates the hubs at the initial state `first`. Also returns their event loops, for the caller to run.
     pub fn new<R: Runtime>(
         rt: &R,
         first: &Arc<StateUpdate>,
@@ -92,7 +92,7 @@ impl WatchHubs {
         )
     }
 
-    /// Appends the wakers of the hubs to `wakers`.
+    /// Queues a state update for every hub, and appends the hubs' wakers to `wakers`.
     pub fn publish(&self, update: &Arc<StateUpdate>, wakers: &mut Vec<std::task::Waker>) {
         for (hub, backlog) in self.hubs.iter().zip(self.backlogs.iter()) {
             let message = match backlog.admit(update) {
@@ -104,7 +104,7 @@ impl WatchHubs {
         }
     }
 
-    /// The length of the longest inbox.
+    /// The number of messages in the fullest hub inbox.
     pub fn longest_inbox(&self) -> usize {
         self.hubs.iter().map(Mailbox::len).max().unwrap_or_default()
     }
@@ -116,7 +116,7 @@ impl WatchHubs {
         }
     }
 
-    /// The sizes of all hubs, added up. None until each has answered.
+    /// The collection sizes of all hubs, added up. `None` until every hub has reported.
     pub fn sizes(&self) -> Option<Sizes> {
         let mut sum = Sizes::new();
         for probe in self.size_probes.iter() {
@@ -127,7 +127,7 @@ impl WatchHubs {
         Some(sum)
     }
 
-    /// The hubs handle the messages in their inboxes, then end all streams.
+    /// Stops the hubs: each drains its inbox, then closes all its streams.
     pub fn stop(&self) {
         for hub in self.hubs.iter() {
             hub.close();
@@ -153,7 +153,7 @@ pub(crate) struct HubStream {
     hub: Mailbox<HubMessage>,
     stream: StreamId,
     pub outbox: Outbox,
-    /// `None` without a memory limit.
+    /// The stream's account in the budget for unread responses; `None` without a memory limit.
     pub account: Option<Arc<Account>>,
 }
 
@@ -169,13 +169,13 @@ impl HubStream {
         self.hub.push(HubMessage::Hub(HubInput::Request { stream: self.stream, request })).map_err(error)
     }
 
-    /// Takes the place of a request that the client may not make.
+    /// Queues a rejection in place of a request that the client may not make.
     pub fn reject_request(&self, why: ClientError) -> Result<(), ClientError> {
         self.hub.push(HubMessage::Hub(HubInput::Refused { stream: self.stream, error: why })).map_err(error)
     }
 
-    /// Charges events to the budget of unread responses. After `None` the stream's watchers lag, which costs no memory,
-    /// until the hub hears of room.
+    /// Charges events to the budget for unread responses. Returns `None` if the budget is exhausted: the stream's
+    /// watchers then lag, which costs no memory, until the hub is notified of free space.
     fn charge(
         self: &Arc<Self>,
         unread: &Unread,
@@ -224,7 +224,8 @@ fn error(why: Refused) -> ClientError {
 struct Outboxes<R> {
     open: BTreeMap<StreamId, Arc<HubStream>>,
     unread: Arc<Unread>,
-    /// The last events of this turn, and their charge. A fan-out offers them to stream after stream.
+    /// The events last charged to the memory budget in this turn. A fan-out offers them to many streams, which share
+    /// the charge.
     charged: Option<(Events, Arc<Charge>)>,
     /// Streams with new events. They are woken when the hub has finished its batch of inputs, so that each sends all events
     /// of the batch in one write. One write per event and stream would make a hub with many streams fall behind.
@@ -272,7 +273,7 @@ impl<R: Runtime> Sink for Outboxes<R> {
     }
 }
 
-/// The sink of a repeated turn, which must have nothing left to send.
+/// The sink for the simulator's extra empty turn. Panics on any output, since the previous turn should have sent it.
 struct Silence;
 
 impl Sink for Silence {
@@ -300,15 +301,15 @@ pub struct HubTurns<R: Runtime> {
     /// Maximum number of messages in one turn.
     inputs_max: usize,
     backlog: Arc<Backlog>,
-    /// One hub has large updates freed on a worker thread.
+    /// Whether this hub hands large updates to a worker thread to be freed. Exactly one hub does.
     retires: bool,
-    /// The newest update, if this hub is to retire it.
+    /// The newest update, if it is large and this hub must have it freed on a worker thread.
     large: Option<Arc<StateUpdate>>,
     outboxes: Outboxes<R>,
     batch: Vec<HubMessage>,
     closed: Vec<StreamId>,
     meters: Arc<Meters>,
-    /// The census that was last added to the meters.
+    /// The stream and watcher counts that were last reported to the metrics.
     census: Census,
     wake: Option<Moment>,
     repeats: bool,
@@ -351,7 +352,7 @@ impl<R: Runtime> HubTurns<R> {
         }
     }
 
-    /// Not inlined: most polls find no turn due, and should be short.
+    /// Runs one turn of the hub. Not inlined, to keep `poll` small: most polls find no turn due.
     #[inline(never)]
     fn take_turn(&mut self, now: Moment) {
         if !self.hub.is_busy() && !self.outboxes.readers.is_empty() {
@@ -419,7 +420,7 @@ impl<R: Runtime> HubTurns<R> {
 
     fn count(&mut self) {
         let census = self.hub.census();
-        // Most turns change no stream, and all hubs share these meters.
+        // Skip the update if possible: most turns change no count, and all hubs share these metrics.
         if census == self.census {
             return;
         }
@@ -464,7 +465,7 @@ pub async fn run<R: Runtime>(mut hub: HubTurns<R>) {
     while hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
         let now = hub.rt.now();
         hub.take_turn(now);
-        // With more work due, the next turn would follow in the same poll.
+        // Yield if more work is due: the next turn would otherwise run in the same poll.
         if hub.is_busy() || hub.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
             hub.rt.yield_now().await;
         }

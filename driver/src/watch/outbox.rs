@@ -18,16 +18,16 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The memory for the ID of each watcher that a reply is for, which counts as unread bytes.
+/// Bytes that each watch ID in a reply adds to the unread total.
 const ID_BYTES: usize = 8;
-/// An empty queue keeps the memory for this many replies.
+/// An empty queue frees its buffer if the capacity exceeds this many replies.
 const KEPT_MAX: usize = 16;
 
 #[derive(Clone)]
 pub struct Outbox(Arc<Mutex<Inner>>);
 
 struct Inner {
-    /// `None` without a memory limit.
+    /// The stream's account in the budget for unread responses; `None` without a memory limit.
     account: Option<Arc<Account>>,
     meters: Arc<Meters>,
     queue: VecDeque<Reply>,
@@ -35,24 +35,25 @@ struct Inner {
     events_max: usize,
     /// Maximum number of unread replies to requests.
     control_max: usize,
-    /// The outbox takes no more events once the unread ones have this many bytes.
+    /// The outbox rejects further events once this many bytes of events are unread.
     bytes_max: usize,
     /// The number of queued replies to requests.
     control: usize,
     /// The bytes of unread events.
     bytes: usize,
-    /// The hub waits for room, because an event reply was rejected.
+    /// Whether an event reply was rejected, so the hub must be notified when there is room.
     refused: bool,
     end: Option<StreamEnd>,
     reader: Option<Waker>,
-    /// Wake the client's requests that wait to be sent.
+    /// Wakers of the client requests that are blocked in `wait_for_room`.
     writers: Vec<Waker>,
 }
 
 pub enum Reply {
-    /// Events for watchers; a reply without any is a progress notification. Streams share the charge for the same events.
+    /// Watch events, or a progress notification if there are none. Streams that get the same events share one memory
+    /// charge.
     Events(SharedReply, Option<Arc<Charge>>),
-    /// The reply to a request.
+    /// The response to a watch request, such as create or cancel.
     Control(WatchResponse),
 }
 
@@ -76,7 +77,7 @@ impl Reply {
 pub enum Next {
     Reply {
         reply: Reply,
-        /// The hub was rejected before, and the outbox now has room.
+        /// Whether to notify the hub: the outbox rejected events earlier, and now has room.
         room: bool,
     },
     End(ClientError),
@@ -115,13 +116,14 @@ impl Outbox {
         let mut inner = self.lock();
         let dropped = std::mem::take(&mut inner.queue);
         inner.meters.events_pending.sub(dropped.iter().map(Reply::events).sum());
-        // No later reply may follow the gap.
+        // Close the stream under the same lock, so that no later reply can follow the dropped replies.
         (inner.bytes, inner.control, inner.end) = (0, 0, Some(StreamEnd(ClientError::Unread)));
         drop(inner);
         self.end(StreamEnd(ClientError::Unread));
     }
 
-    /// True if the stream has something to read, or has ended. The hub then hears when the client has read.
+    /// Returns true if the stream has unread replies or is closed. The hub is then notified once the client has made
+    /// room.
     pub fn refuse_unless_idle(&self) -> bool {
         let mut inner = self.lock();
         let is_busy = !inner.queue.is_empty() || inner.end.is_some();
@@ -163,7 +165,7 @@ impl Outbox {
         wake(inner);
     }
 
-    /// The reader gets the queued replies, then the end.
+    /// Closes the stream. The reader gets the queued replies first, then the error in `end`.
     pub fn end(&self, end: StreamEnd) {
         let mut inner = self.lock();
         inner.end = Some(end);
@@ -190,7 +192,7 @@ impl Outbox {
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Next> {
         let mut inner = self.lock();
         if let Some(account) = &inner.account {
-            // The reply that leaves now counts until the next call.
+            // The reply about to be returned stays counted as unread until the next poll.
             account.set_queued(inner.bytes as u64);
             account.note_progress();
         }
@@ -224,7 +226,7 @@ impl Outbox {
 }
 
 impl Inner {
-    /// Notes that the hub waits for room if the outbox takes no more events.
+    /// Whether the outbox accepts no more events. If so, also records that the hub is waiting for room.
     fn is_full(&mut self) -> bool {
         let is_full = self.queue.len() >= self.events_max + self.control || self.bytes >= self.bytes_max;
         self.refused |= is_full;

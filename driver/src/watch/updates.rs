@@ -1,4 +1,4 @@
-//! State updates on their way to a watch hub, and after it.
+//! Bounds the state updates queued for a watch hub, and frees large updates on a worker thread.
 use crate::Runtime;
 use detcd_core::{Span, StateUpdate};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,9 +19,9 @@ struct Inner<T> {
 pub enum Admission {
     /// The update goes into the inbox.
     Queued,
-    /// The inbox gets a marker instead, at which the hub skips to the newest update.
+    /// The inbox has just overflowed: queue a skip marker, at which the hub jumps to the newest update.
     FirstSkipped,
-    /// The marker is in the inbox already.
+    /// The update is skipped, and a skip marker is already in the hub's inbox.
     Skipped,
 }
 
@@ -43,19 +43,19 @@ impl<T: Clone> Backlog<T> {
         inner.newest.replace(update.clone()).map_or(Admission::FirstSkipped, |_| Admission::Skipped)
     }
 
-    /// The hub has taken a queued update.
+    /// Records that the hub has dequeued an update.
     pub fn note_taken(&self) {
         self.lock().waiting -= 1;
     }
 
-    /// The hub has reached the marker.
+    /// Takes the newest skipped update. Called when the hub reaches the skip marker.
     pub fn take_newest(&self) -> Option<T> {
         self.lock().newest.take()
     }
 }
 
-/// Frees a large update on a worker thread: its last holder would otherwise release every record in one piece. The other
-/// holders are readers and hubs, which let go soon after the next update; a holder that takes seconds frees it itself.
+/// Frees a large update on a worker thread, so that its last holder does not stall while dropping every record. Readers
+/// and hubs release it soon after the next update; a holder that keeps it for seconds frees it itself.
 pub fn retire<R: Runtime>(rt: &R, update: Arc<StateUpdate>) {
     let timer = rt.clone();
     rt.spawn_worker("update-reaper", async move {

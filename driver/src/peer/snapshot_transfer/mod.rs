@@ -1,9 +1,9 @@
-//! Snapshots between members, outside the main loop: `send` streams one to a peer whose next entries the log no longer
-//! has, `receive` writes it to a temporary file, and `install` turns that file into a checkpoint once the core wants
-//! it.
+//! Transfers snapshots between members, outside the main loop: `send` streams a snapshot to a peer that needs compacted
+//! entries, `receive` writes it to a temporary file, and `install` turns that file into a checkpoint once the core
+//! accepts it.
 //!
-//! When a stream breaks, the receiver keeps what it has. The next sender asks for the checksums of that part and sends
-//! only the rest. A failed transfer never ends the member.
+//! Transfers are resumable. When a stream breaks, the receiver keeps the partial file. The next sender requests its
+//! checksums and sends only the rest. A failed transfer never halts the member.
 mod install;
 mod receive;
 mod send;
@@ -19,20 +19,20 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-/// Timeout for one piece.
+/// Timeout for sending or receiving one chunk of a snapshot.
 const PIECE_TIMEOUT: Span = Span::secs(30);
 
-/// Members accept at least this much, whatever their quota.
+/// Lower bound of the size limit for received snapshots, whatever the member's quota.
 const IMAGE_BYTES_MIN: u64 = 16 << 30;
 
-/// A complete image in a temporary file.
+/// A fully received snapshot image in a temporary file.
 struct ReceivedSnapshot {
     bytes: u64,
     sums: Sums,
     ack: Ack,
 }
 
-/// Complete images that wait for the decision of the core, by number.
+/// Received snapshots that wait for the core to accept or reject them, by stream number.
 #[derive(Clone, Default)]
 pub struct ReceivedSnapshots(Arc<Mutex<BTreeMap<u64, ReceivedSnapshot>>>);
 
@@ -46,13 +46,13 @@ impl ReceivedSnapshots {
     }
 }
 
-/// The maximum size of a received image: several times this member's quota, because peers may have another one.
-/// `quota`: as configured, where 0 is etcd's default and a negative number means none.
+/// The maximum size of a received image: several times this member's quota, because peers may have a larger quota.
+/// `quota` is the configured value: 0 is etcd's default, and a negative number means unlimited.
 pub fn bytes_max(quota: i64) -> u64 {
     u64::try_from(quota).map_or(u64::MAX, |quota| quota.saturating_mul(4).max(IMAGE_BYTES_MIN))
 }
 
-/// The next start removes files with such a name.
+/// The path of the file that receives stream `number`. The next start removes such files.
 fn temporary_path(number: u64) -> String {
     files::draft(&format!("received.{number}"))
 }

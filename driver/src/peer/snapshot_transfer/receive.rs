@@ -1,5 +1,5 @@
-//! Receives snapshots into temporary files, one at a time: a later stream replaces an earlier one, unless that has a
-//! newer term. The part that a broken stream left is kept for a while, so that the next stream can continue it.
+//! Receives snapshots into temporary files, one at a time: a new stream supersedes the current stream unless its term
+//! is older. The partial file of a broken stream is kept for a while, so that the next stream can resume it.
 use super::{PIECE_TIMEOUT, ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, File, Inbound, Level, Net, Runtime,
@@ -20,9 +20,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-/// How long the part that a broken stream left is kept.
+/// How long the partial file of a broken stream is kept.
 const PARTIAL_TTL: Span = Span::secs(600);
-/// How long a replaced stream may take to stop: it may be syncing.
+/// How long to wait for an aborted stream to stop. It may be blocked in an fsync.
 const ABORT_TIMEOUT: Span = Span::secs(1);
 const POLL_INTERVAL: Span = Span::millis(20);
 
@@ -35,18 +35,18 @@ pub struct Receiver<R: Runtime> {
     pub received_snapshots: ReceivedSnapshots,
     pub me: MemberId,
     pub bytes_max: u64,
-    /// Bytes between two syncs.
+    /// Bytes to write between two fsyncs of the snapshot file.
     pub synced_bytes: u64,
     pub inbound_streams: InboundStreams,
 }
 
-/// The state of the latest stream.
+/// Shared state of the latest inbound snapshot stream.
 #[derive(Clone, Default)]
 pub struct InboundStreams(Arc<Mutex<LatestStream>>);
 
 #[derive(Default)]
 struct LatestStream {
-    /// The number of the latest stream.
+    /// The sequence number of the latest stream.
     number: u64,
     term: u64,
     /// The snapshot that the latest stream carries, and the latch that aborts it.
@@ -54,7 +54,7 @@ struct LatestStream {
     partial: Option<Partial>,
 }
 
-/// The part of a snapshot that a broken stream left, in the file of this number.
+/// The prefix of a snapshot that was received before its stream broke. `number` identifies the temporary file.
 struct Partial {
     number: u64,
     id: SnapshotId,
@@ -65,8 +65,8 @@ struct Partial {
 type SnapshotId = (u64, u64);
 
 impl InboundStreams {
-    /// Starts a stream of this term. Returns its number, the latch that aborts it, and the part that an earlier stream
-    /// left; None if a stream of a newer term came before.
+    /// Registers a stream sent in `term`. Returns its number, the latch that aborts it, and any partial snapshot of an
+    /// earlier stream. Returns `None` if a stream of a newer term was already seen.
     fn begin(&self, term: u64, id: SnapshotId) -> Option<(u64, Latch, Option<Partial>)> {
         let mut latest = self.lock();
         if term < latest.term {
@@ -89,7 +89,7 @@ impl InboundStreams {
         self.lock().number == number
     }
 
-    /// False if a newer stream has started.
+    /// Keeps a partial snapshot for resumption. Returns false if a newer stream has started.
     fn keep(&self, partial: Partial) -> bool {
         let mut latest = self.lock();
         let is_latest = latest.number == partial.number;
@@ -99,13 +99,13 @@ impl InboundStreams {
         is_latest
     }
 
-    /// Whether the part was still kept.
+    /// Discards the partial snapshot of stream `number`. Returns whether it was still kept.
     fn forget(&self, number: u64) -> bool {
         self.lock().partial.take_if(|partial| partial.number == number).is_some()
     }
 
-    /// The checksums of the part of this snapshot that is here. The peer that asks is about to send it, so this aborts
-    /// a stream that still carries the same snapshot: its sender is gone.
+    /// The checksums of the received prefix of snapshot `id`. The requesting peer is about to send that snapshot, so a
+    /// stream that still carries it has lost its sender and is aborted.
     pub async fn partial_sums<R: Runtime>(&self, rt: &R, id: SnapshotId) -> Option<Sums> {
         let deadline = rt.now() + ABORT_TIMEOUT;
         loop {
@@ -129,7 +129,7 @@ impl InboundStreams {
 }
 
 enum Failed {
-    /// The stream broke, and what it brought can be continued.
+    /// The stream broke. A later stream can resume the transfer.
     Broken(&'static str),
     Other(String),
 }
@@ -197,7 +197,7 @@ impl<R: Runtime> Receiver<R> {
         let line = self.line("failed to save incoming database snapshot", &message);
         self.rt.log(Level::Warn, line.text("error", &why));
         ack.send(Err(format!("failed to save KV snapshot ({why})"))).await;
-        // The sender may still wait for room in the stream.
+        // Unblock the sender, which may still be waiting for space in the pipe.
         drop(body);
         if is_kept {
             let expired = self.rt.sleep_until(self.rt.now() + PARTIAL_TTL);
@@ -208,7 +208,8 @@ impl<R: Runtime> Receiver<R> {
         self.remove(number).await;
     }
 
-    /// Opens the file for a stream. It begins with the bytes that the sender skipped.
+    /// Opens the temporary file for a stream. A resumed transfer reuses the partial file, which must hold exactly the
+    /// prefix that the sender skipped.
     async fn open_file(
         &self,
         number: u64,
@@ -237,7 +238,7 @@ impl<R: Runtime> Receiver<R> {
         Ok(file)
     }
 
-    /// Writes the stream to the file and syncs it.
+    /// Writes the stream to the file and fsyncs it.
     async fn save(
         &self,
         number: u64,
@@ -270,7 +271,7 @@ impl<R: Runtime> Receiver<R> {
     }
 
     async fn remove(&self, number: u64) {
-        // The file may not exist. The next start removes what is left.
+        // The file may not exist, and the next start removes any leftover.
         self.rt.disk().remove(&temporary_path(number)).await.ok();
     }
 

@@ -28,9 +28,9 @@ use std::{
 
 /// How long the peer may take to install a complete snapshot.
 const ACK_TIMEOUT: Span = Span::secs(300);
-/// How long to wait for the peer to say which part it has. Without an answer, the whole image is sent.
+/// How long to wait for the checksums of the peer's partial snapshot. Without a response, the whole image is sent.
 const PARTIAL_TIMEOUT: Span = Span::secs(2);
-/// Longest pause between two pieces.
+/// Longest pause between two chunks of a snapshot.
 const PAUSE_MAX: Span = Span::millis(20);
 
 pub enum Outgoing {
@@ -38,7 +38,7 @@ pub enum Outgoing {
         to: MemberId,
         message: Box<Message>,
     },
-    /// A transfer has ended.
+    /// A snapshot transfer has finished or failed, which frees its slot.
     Done,
 }
 
@@ -129,7 +129,7 @@ impl<R: Runtime> Sender<R> {
         self.inbox.push_completion(Input::CheckpointSent { to, index, shipment });
     }
 
-    /// Returns the size of the image.
+    /// Streams the checkpoint that `message` refers to. Returns the image's size in bytes.
     async fn stream(&self, to: MemberId, mut message: Message) -> Result<u64, Failed> {
         let asked = message.snapshot.take().map(|snapshot| snapshot.metadata).unwrap_or_default();
         let (index, term) = (asked.index, asked.term);
@@ -157,7 +157,7 @@ impl<R: Runtime> Sender<R> {
         let mut stream = pin!(self.rt.net().stream_to(message, skipped, body));
         let mut feed = pin!(self.feed(image, index, &sums, skipped.bytes, tell));
         poll_fn(|cx| {
-            // If both fail, the disk's error is the cause.
+            // Poll the reader first: if both it and the stream fail, the disk error is the root cause.
             if let Poll::Ready(failed) = feed.as_mut().poll(cx) {
                 return Poll::Ready(Err(failed));
             }
@@ -170,7 +170,7 @@ impl<R: Runtime> Sender<R> {
         .await
     }
 
-    /// The part of the image that the peer has, from a broken stream.
+    /// The prefix of the image that the peer kept from a broken stream and that need not be sent again.
     async fn held_by(
         &self,
         to: MemberId,
@@ -221,7 +221,7 @@ impl<R: Runtime> Sender<R> {
                 let begun = self.rt.now();
                 match within(&self.rt, PIECE_TIMEOUT, tell.push(piece)).await {
                     Some(Ok(())) => {}
-                    // The stream reports the reason.
+                    // The stream broke. Its own future reports the reason.
                     Some(Err(_)) => return std::future::pending().await,
                     None => return Failed::Broken("the peer takes nothing".to_string()),
                 }
@@ -237,7 +237,7 @@ impl<R: Runtime> Sender<R> {
 
     async fn open(&self, path: &str) -> Result<<R::Disk as Disk>::File, Failed> {
         let (disk, name) = (self.rt.disk(), path.rsplit('/').next().unwrap_or(path));
-        // The disk would create a missing file.
+        // Check first, because `Disk::open` would create a missing file.
         if !disk.list(files::FOLDER).await?.iter().any(|known| known == name) {
             return Err(Failed::Unreadable(format!("{path} is missing")));
         }

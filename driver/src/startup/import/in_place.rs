@@ -1,8 +1,8 @@
 //! Imports the data directory of an etcd member in place, when the server starts on it.
 //!
-//! Writes a new `member` folder beside the old one, syncs it and exchanges the two. The old folder is kept under another name,
-//! and etcd can start on it again. After a crash, either the old folder is in place and the next start repeats the import, or
-//! the new one is, and the next start moves the old one to its final name.
+//! Writes a new `member` directory beside the old one, fsyncs it and swaps the two. The old directory is kept under
+//! another name, and etcd can start on it again. After a crash, either the old directory is in place and the next start
+//! repeats the import, or the new directory is, and the next start moves the old one to its final name.
 use super::{lock, read};
 use crate::{
     Level,
@@ -19,17 +19,18 @@ use detcd_core::{
 };
 use std::path::{Path, PathBuf};
 
-/// The temporary folder for the new `member` folder.
+/// The temporary directory in which the new `member` directory is built.
 const WORK: &str = "import.tmp";
-/// A file in the new folder until the import is complete.
+/// A marker file that stays in the new `member` directory until the import is complete.
 const MARKER: &str = "importing";
-/// The final name of the old folder.
+/// The directory that keeps etcd's original files after the import.
 const ASIDE: &str = "before-import";
-/// The old folder's temporary name on file systems without atomic exchange.
+/// The old `member` directory's temporary name on file systems without atomic exchange.
 const ORIGINAL: &str = "original";
 
-/// Imports the directory if it belongs to etcd. Completes or undoes an interrupted import first. The caller has locked the
-/// directory. `wal_dir`: the dedicated directory for the log; `is_copy`: `member/wal` leads to the log of another one.
+/// Imports the data directory if it belongs to etcd. First completes or rolls back an interrupted import. The caller
+/// has locked the directory. `wal_dir` is `--wal-dir`; `is_copy` says that `member/wal` links to another data
+/// directory's WAL.
 pub async fn in_place(
     fs: Files<'_>,
     host: &dyn Host,
@@ -53,15 +54,15 @@ pub async fn in_place(
     claim(fs, data_dir)
 }
 
-/// Whether etcd wrote the newest state in this folder.
+/// Whether etcd wrote the newest state in this `member` directory.
 fn is_of_etcd(fs: Files, member: &Path) -> Result<bool, String> {
     let (snaps, wals) = (member.join("snap"), member.join("wal"));
-    // The start itself reports a missing or damaged log.
+    // Recovery reports a missing or corrupt WAL later.
     if !fs.has_own_backend(&snaps) || !fs.is_dir(&wals) {
         return Ok(false);
     }
     let backend = snaps.join(snap::BACKEND);
-    // A running etcd modifies the file.
+    // Lock the backend file before reading it: a running etcd modifies it.
     let _lock = lock(fs, &backend)?;
     let located = fs.locate(&backend);
     if let Ok(Located { index, term, is_changed: false }) = located
@@ -118,9 +119,9 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     let work = data_dir.join(WORK);
     let draft = work.join("member");
     fs.make_folder(&draft)?;
-    // The marker comes first: a non-empty folder without it counts as the old one.
+    // Create the marker first: a non-empty directory without it is treated as etcd's original.
     fs.mark(&draft.join(MARKER))?;
-    // A directory that etcd has run on in between must not be forced again.
+    // Carry over the forced-cluster marker, so that a directory on which etcd has run since is not forced again.
     if fs.exists(data_dir.join(crate::startup::forcing::MARK)) {
         fs.mark(&work.join(crate::startup::forcing::MARK))?;
     }
@@ -132,12 +133,12 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
         fs.sync_folder(folder)?;
     }
 
-    // Relative links must survive the move to another folder.
+    // Relative symlinks would break when the old `member` directory is moved.
     make_absolute(fs, &old_snaps)?;
     make_absolute(fs, &old_wals)?;
     fs.sync_folder(member)?;
     if fs.exchange(&draft, member).is_err() {
-        // The file system does not support the exchange.
+        // The file system has no atomic exchange: fall back to plain renames.
         fs.move_to(member, &work.join(ORIGINAL))?;
     }
     fs.sync_folder(&work)?;
@@ -148,12 +149,12 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     Ok(())
 }
 
-/// Completes an import whose new folder is in place, and removes any other.
+/// Completes an import whose new `member` directory is in place, and rolls back an import that did not get that far.
 fn complete(fs: Files, data_dir: &Path) -> Result<(), String> {
     let (member, work) = (data_dir.join("member"), data_dir.join(WORK));
     let (draft, original) = (work.join("member"), work.join(ORIGINAL));
     if fs.exists(&work) {
-        // The steps below rely on renames that a killed process may not have synced.
+        // The steps below rely on renames that a killed process may not have fsynced.
         fs.sync_folder(&work)?;
     }
     if fs.exists(&original) && !fs.exists(&member) {
@@ -187,7 +188,7 @@ fn remove_marker(fs: Files, member: &Path) -> Result<(), String> {
 fn remove_draft(fs: Files, data_dir: &Path, work: &Path) -> Result<(), String> {
     for name in ["snap", "wal"] {
         let Ok(elsewhere) = fs.read_link(&work.join("member").join(name)) else { continue };
-        // In a copy of the data directory, the link can lead to the original's draft.
+        // In a copied data directory, the symlink may point to the original's unfinished import, which must be kept.
         let own = own_folder(fs, data_dir, &format!("member/{name}"))?;
         if own.is_some() && elsewhere.parent() == own.as_deref() {
             fs.remove_all(&elsewhere)?;
@@ -195,7 +196,7 @@ fn remove_draft(fs: Files, data_dir: &Path, work: &Path) -> Result<(), String> {
     }
     let draft = work.join("member");
     if fs.exists(&draft) {
-        // The marker goes last: without it, the rest would pass for etcd's files.
+        // Remove the marker last: without it, the remaining files would be mistaken for etcd's.
         let names = fs.names(&draft)?;
         names.iter().filter(|name| *name != MARKER).try_for_each(|name| fs.remove_all(&draft.join(name)))?;
         fs.sync_folder(&draft)?;
@@ -203,7 +204,7 @@ fn remove_draft(fs: Files, data_dir: &Path, work: &Path) -> Result<(), String> {
     fs.remove_all(work)
 }
 
-/// The exchange needs all folders on one file system.
+/// Checks that the `member` directory can be swapped, which needs all its directories on one file system.
 fn can_move(fs: Files, data_dir: &Path, member: &Path) -> Result<(), String> {
     let facts = |path: &Path| fs.lstat(path).map_err(|error| describe("stat", path, &error));
     let disk = facts(&fs.canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_path_buf()))?.device;
@@ -220,7 +221,7 @@ fn can_move(fs: Files, data_dir: &Path, member: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a folder beside its predecessor; if that is a symbolic link, beside the link's target.
+/// Creates the directory `new`. If `old` is a symlink, `new` becomes a symlink to a new subdirectory of its target.
 fn make_like(fs: Files, old: &Path, new: &Path) -> Result<(), String> {
     if fs.read_link(old).is_err() {
         return fs.make_folder(new);
@@ -232,7 +233,7 @@ fn make_like(fs: Files, old: &Path, new: &Path) -> Result<(), String> {
     fs.sync_folder(&elsewhere)
 }
 
-/// Makes a symbolic link independent of its location.
+/// Rewrites a relative symlink as an absolute one, so that it can be moved.
 fn make_absolute(fs: Files, link: &Path) -> Result<(), String> {
     if !fs.read_link(link).is_ok_and(|place| place.is_relative()) {
         return Ok(());

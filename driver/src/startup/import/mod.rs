@@ -22,7 +22,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The state of an etcd member.
+/// The state read from a stopped etcd member's files.
 pub struct StoppedMember {
     founding: MemberFiles,
     me: u64,
@@ -30,7 +30,7 @@ pub struct StoppedMember {
     lock: Box<dyn OpenFile>,
 }
 
-/// Reads a stopped member.
+/// Locks and reads the files of a stopped etcd member.
 pub fn read(fs: Files, snaps: &Path, wals: &Path) -> Result<StoppedMember, String> {
     let backend = snaps.join(snap::BACKEND);
     let lock = lock(fs, &backend)?.map_err(|error| {
@@ -40,7 +40,7 @@ pub fn read(fs: Files, snaps: &Path, wals: &Path) -> Result<StoppedMember, Strin
             backend.display()
         )
     })?;
-    // The members and the v2 store are complete in a .snap file, so no entry before it matters.
+    // A `.snap` file holds the complete membership and v2 store, so earlier entries are not needed.
     let held =
         if fs.has_own_backend(snaps) { fs.locate(&backend).map_or(0, |located| located.index) } else { 0 };
     let from = newest_snapshot(Files { log: &|_, _| {}, ..fs }, snaps, held)?
@@ -56,7 +56,7 @@ pub fn read(fs: Files, snaps: &Path, wals: &Path) -> Result<StoppedMember, Strin
     Ok(StoppedMember { founding, me: replayed.metadata.node_id, lock })
 }
 
-/// Locks a backend file as a running etcd does. The inner error: the file system cannot lock.
+/// Locks a backend file as a running etcd does. The inner error means that the file system does not support locks.
 fn lock(fs: Files, backend: &Path) -> Result<io::Result<Box<dyn OpenFile>>, String> {
     // NFS locks only files that are open for writing, and the source of an import may be read-only.
     let file = fs.open(backend, Access::Append).or_else(|_| fs.open(backend, Access::Read));
@@ -75,7 +75,7 @@ impl StoppedMember {
         self.founding.log_position.index
     }
 
-    /// The other members, if their version crashes on log entries that this server writes, at every start again.
+    /// The other members, if the cluster version is so old that they would crash-loop on this server's log entries.
     pub fn members_too_old(&self) -> Vec<Member> {
         let version = self.founding.view.cluster_version.as_ref().and_then(|text| Version::parse(text));
         if version.is_none_or(|version| version >= PEER_MIN) {
@@ -102,7 +102,7 @@ impl StoppedMember {
         self.write(fs, &snaps, &wals).map(drop)
     }
 
-    /// Writes a checkpoint and a log to two empty folders. Returns the lock of the etcd member's files.
+    /// Writes a checkpoint and a WAL to two empty directories. Returns the lock on etcd's backend file.
     fn write(self, fs: Files, snaps: &Path, wals: &Path) -> Result<Box<dyn OpenFile>, String> {
         let MemberFiles { view, log_position, segment, snap: (name, small) } = self.founding;
         if log_position.index > 0 {
@@ -116,7 +116,7 @@ impl StoppedMember {
         if !fs.bugs.has(SeededBug::ImportNoDirsync) {
             fs.sync_folder(snaps)?;
         }
-        // The log comes last: a folder without a log is not a member yet.
+        // Write the WAL last: a directory without a WAL does not count as a member.
         let (segment, bytes) = segment;
         fs.write(&wals.join(segment.file_name()), &bytes)?;
         fs.sync_folder(wals)?;
@@ -164,7 +164,7 @@ fn newest_state(fs: Files, snaps: &Path, replayed: &Replayed) -> Result<Loaded, 
         Some(located) => {
             located.and_then(|_| fs.load(&backend)).map_err(|why| format!("{}: {why}", backend.display()))
         }
-        // Without a backend, the log has all entries from the first.
+        // Without a backend file, the WAL has every entry since the first.
         None => Ok(Loaded::nothing(&replayed.metadata)),
     }
 }

@@ -1,4 +1,4 @@
-//! The folders of a member that can be symbolic links: where they lead, and whose they are.
+//! Resolves `member/wal` and `member/snap`, which can be symlinks, and finds the data directory that owns each target.
 use super::owner::{self, Other, is_same};
 use crate::startup::{
     Files,
@@ -11,10 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The folder of the log, below the data directory.
+/// The WAL directory, relative to the data directory.
 pub const LOG: &str = "member/wal";
 
-/// A folder of a member, without symbolic links in its path.
+/// The canonical path of a member's WAL or snap directory, and its location relative to the data directory.
 pub struct ResolvedFolder {
     pub folder: PathBuf,
     pub place: Location,
@@ -26,9 +26,10 @@ pub enum Location {
     Other(Other),
 }
 
-/// Follows `member/wal` or `member/snap`. `None` if it leads nowhere.
+/// Resolves `member/wal` or `member/snap`. `None` if it is missing or dangling.
 ///
-/// In a copy of a data directory, an absolute link leads into the original; then the copy has the folder at the same place.
+/// In a copied data directory, an absolute symlink points into the original. It then resolves to the same relative path
+/// in the copy.
 pub fn follow(fs: Files, data_dir: &Path, name: &str) -> Result<Option<ResolvedFolder>, String> {
     let Some(folder) = canonical(fs, &data_dir.join(name))? else { return Ok(None) };
     let place = place(fs, data_dir, name, &folder);
@@ -41,12 +42,13 @@ pub fn follow(fs: Files, data_dir: &Path, name: &str) -> Result<Option<ResolvedF
     Ok(Some(ResolvedFolder { folder, place }))
 }
 
-/// Finds the owner of a folder, whose path has no symbolic links.
+/// Determines whether the canonical path `dir` is inside `data_dir`, outside it, or owned by another data directory.
 pub fn place(fs: Files, data_dir: &Path, name: &str, folder: &Path) -> Location {
     if inside(fs, data_dir, folder).is_some() {
         return Location::Inside;
     }
-    // Only a data directory with another half of its own is another one.
+    // An ancestor counts as another data directory only if it does not share both `member/wal` and `member/snap` with
+    // ours.
     let other_half = if name == LOG { snap::FOLDER } else { LOG };
     let ours = fs.canonicalize(data_dir.join(other_half)).ok();
     let is_user = |above: &&Path| {
@@ -60,8 +62,8 @@ pub fn place(fs: Files, data_dir: &Path, name: &str, folder: &Path) -> Location 
     owner::other(fs, data_dir, folder).map_or(Location::Outside, Location::Other)
 }
 
-/// Lets a link lead to a folder, by a relative path if both are in the data directory: that survives copies and moves.
-/// Returns whether the link has changed.
+/// Points a symlink at `dir`. The target is relative if both are in the data directory, so that it survives copies and
+/// moves. Returns whether the symlink changed.
 pub fn point(fs: Files, data_dir: &Path, link: &Path, folder: &Path) -> Result<bool, String> {
     let path = relative(fs, data_dir, link, folder);
     let is_right = match &path {
@@ -98,7 +100,8 @@ fn relative(fs: Files, data_dir: &Path, link: &Path, folder: &Path) -> Option<Pa
     Some(iter::repeat_n("..", depth).collect::<PathBuf>().join(inside(fs, data_dir, folder)?))
 }
 
-/// The path of a folder in the data directory, which can be mounted at several places.
+/// The path of `dir` relative to the data directory, if it is inside. Compares inodes, because the data directory can
+/// have several mount points.
 fn inside<'a>(fs: Files, data_dir: &Path, folder: &'a Path) -> Option<&'a Path> {
     let root = folder.ancestors().find(|above| is_same(fs, above, data_dir))?;
     folder.strip_prefix(root).ok()

@@ -1,7 +1,7 @@
-//! `--wal-dir`: a log outside `member/wal`.
+//! `--wal-dir`: a WAL outside `member/wal`.
 //!
-//! `member/wal` is a symbolic link to the given directory, so every tool finds the log, and a start without the flag goes on
-//! with it. A start never begins a new log beside the data of a member, and never uses the log of another data directory.
+//! `member/wal` is a symlink to the given directory, so every tool finds the WAL, and a start without the flag keeps
+//! using it. A start never creates a new WAL for existing member data, and never uses another data directory's WAL.
 mod links;
 mod owner;
 
@@ -21,30 +21,31 @@ use links::{LOG, Location, ResolvedFolder, canonical, follow, place};
 use owner::{Other, is_same};
 use std::path::{Path, PathBuf};
 
-/// The name of the imported log's folder if `member/wal` is a symbolic link.
+/// The subdirectory that receives the imported WAL if `member/wal` is a symlink.
 pub(super) const IMPORTED: &str = "imported";
-/// The folder for etcd's log after an import, in the dedicated directory.
+/// The subdirectory of `--wal-dir` that keeps etcd's original WAL after an import.
 const ASIDE: &str = "before-import";
-/// Temporary names of the folders with the old and the new log while they change places.
+/// Temporary names of the old and the new WAL's directories while they are swapped.
 const OLD: &str = "import.old";
 const NEW: &str = "import.new";
 
-/// The action by which a start gets its log.
+/// The action that sets up `member/wal` at startup.
 enum Choice {
-    /// `member/wal` is an ordinary folder, or missing.
+    /// Do nothing: `member/wal` is an ordinary directory, or missing.
     Stay,
-    /// `member/wal` leads to this folder.
+    /// `member/wal` already resolves to this directory.
     Keep(PathBuf),
-    /// An import has left the new log in a folder of the dedicated directory, or was exchanging the two.
+    /// Swap the imported WAL, which is in a subdirectory of `--wal-dir`, with etcd's WAL, or resume an interrupted
+    /// swap.
     Exchange { dedicated: PathBuf, imported: Option<PathBuf> },
-    /// `member/wal` becomes a link to the given directory.
+    /// Make `member/wal` a symlink to this directory.
     Link(PathBuf),
 }
 
-/// Fails if a start on this data directory would use the log of another one, or miss its own. Changes nothing.
+/// Fails if a start on this data directory would use another data directory's WAL, or miss its WAL. Changes nothing.
 ///
-/// Returns whether `member/wal` leads to the log of another data directory, which `given` replaces. Locking the directory
-/// can remove the evidence, so this comes first.
+/// Returns whether `member/wal` links to another data directory's WAL, which `wal_dir_flag` replaces. Call this before
+/// locking the directory, which can destroy the evidence.
 pub(super) fn check(fs: Files, data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
     choose(fs, data_dir, given, false)?;
     Ok(matches!(follow(fs, data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
@@ -60,9 +61,10 @@ pub fn check_snaps(fs: Files, data_dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Links `member/wal` to the given directory. The caller has locked the data directory.
+/// Links `member/wal` to `--wal-dir`. The caller has locked the data directory.
 ///
-/// Fails if the log of this member is elsewhere or missing, or if that of another one is there. `is_copy`: from [`check`].
+/// Fails if this member's WAL is elsewhere or missing, or if the directory holds another member's WAL. `is_copy` is the
+/// result of [`check`].
 pub(super) fn dedicate(
     fs: Files,
     data_dir: &Path,
@@ -94,14 +96,15 @@ pub(super) fn dedicate(
     Ok(())
 }
 
-/// Names this data directory as the owner of its folders that lie outside. A copy of it cannot use them then.
+/// Records this data directory as the owner of its external WAL and snap directories, so that a copy of it cannot use
+/// them.
 pub(super) fn claim(fs: Files, data_dir: &Path) -> Result<(), String> {
     for name in [LOG, snap::FOLDER] {
         let Some(ResolvedFolder { folder, place: Location::Outside }) = follow(fs, data_dir, name)? else {
             continue;
         };
         if let Err(error) = owner::claim(fs, data_dir, &folder) {
-            // A member with a full disk starts anyway.
+            // Only warn, so that a member with a full disk can still start.
             fs.log(
                 Level::Warn,
                 Line::new("a copy of this data directory would use the same log").text("error", error),
@@ -111,14 +114,14 @@ pub(super) fn claim(fs: Files, data_dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The folder that `member/wal` or `member/snap` leads to. In a copy of a data directory it is not that of the original.
+/// The directory that `member/wal` or `member/snap` resolves to, unless another data directory owns it.
 pub(super) fn own_folder(fs: Files, data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
     let found = follow(fs, data_dir, name)?.filter(|found| !matches!(found.place, Location::Other(_)));
     Ok(found.map(|found| found.folder))
 }
 
-/// Links `member/wal` to the log that a restore has made elsewhere. The restored directory may still be copied into place: the
-/// first start gets the log.
+/// Links `member/wal` to a WAL that a restore wrote elsewhere. The WAL stays unowned until the first start, because the
+/// restored data directory may still be copied into place.
 pub(super) fn link_restored(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     let link = data_dir.join(LOG);
     if fs.exists(&link) {
@@ -129,7 +132,7 @@ pub(super) fn link_restored(fs: Files, data_dir: &Path, log: &Path) -> Result<()
     if let Location::Inside = place(fs, data_dir, LOG, &log) { Ok(()) } else { owner::offer(fs, &log) }
 }
 
-/// The log of a stopped member, for tools that only read it.
+/// The WAL directory of a stopped member, for read-only tools.
 pub fn log_of(fs: Files, data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
     match follow(fs, data_dir, LOG) {
         Ok(Some(found)) => {
@@ -232,7 +235,7 @@ fn choose(fs: Files, data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Re
     Ok(Choice::Link(given.to_path_buf()))
 }
 
-/// The error for a folder that belongs to the original of this data directory.
+/// The error message for a copied data directory that links to a directory of its original.
 fn of_copy(fs: Files, data_dir: &Path, name: &str, folder: &Path, other: &Other) -> String {
     let copy = data_dir.join(name);
     let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same(fs, path, data_dir));
@@ -261,14 +264,14 @@ fn word(path: &Path) -> String {
     shell_word(&path.display().to_string())
 }
 
-/// Whether two logs have the same files.
+/// Whether two WAL directories have identical segments.
 fn are_equal(fs: Files, one: &Path, other: &Path) -> Result<bool, String> {
     let names = fs.segments(one)?;
     let content = |folder: &Path, name: &SegmentName| fs.read(folder.join(name.file_name())).ok();
     Ok(names == fs.segments(other)? && names.iter().all(|name| content(one, name) == content(other, name)))
 }
 
-/// Fails if a member has run on this data directory and its log is gone: the log's disk may not be mounted.
+/// Fails if a member has run on this data directory and its WAL is gone: the WAL's disk may not be mounted.
 fn check_log(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     let has_run = fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND))
         && !self_restore::is_unfinished(fs, data_dir);
@@ -290,20 +293,20 @@ fn check_log(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     ))
 }
 
-/// Fails if the data directory was restored from a snapshot that this log has no mark for: it is the log of another member, or
-/// of this one before the restore, and the snapshot would be ignored.
+/// Fails if the data directory was restored from a snapshot for which this WAL has no snapshot record. The WAL then
+/// belongs to another member or predates the restore, and the snapshot would be ignored.
 fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     let snaps = data_dir.join(snap::FOLDER);
     let backend = snaps.join(snap::BACKEND);
     if !fs.has_own_backend(&snaps) {
         return Ok(());
     }
-    // The start itself reports damage.
+    // Recovery reports corrupt files later.
     let Ok(Located { index, term, .. }) = fs.locate(&backend) else { return Ok(()) };
     let Ok(replayed) = fs.replay(log, index) else { return Ok(()) };
     let is_restored = fs.exists(snaps.join(snap::file_name(term, index)));
     let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
-    // Newer checkpoints let the log drop the mark together with the entries around it.
+    // After newer checkpoints, the segment with the snapshot record may have been purged.
     let is_forgotten = replayed.snapshots.iter().all(|mark| mark.index > index)
         && replayed.entries.first().is_none_or(|first| first.index > index.saturating_add(1));
     if !is_restored || is_known || is_forgotten {
@@ -317,8 +320,9 @@ fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
     ))
 }
 
-/// After an import, the new log is in a folder of the dedicated directory and etcd's log in the directory itself. They change
-/// places, so that etcd, started again with the same flag, finds the newest log. After a crash, the next start continues.
+/// After an import, the new WAL is in a subdirectory of `--wal-dir`, and etcd's WAL in `--wal-dir` itself. Swaps them,
+/// so that etcd finds the newest WAL if it is restarted with the same flag. After a crash, the next start resumes the
+/// swap.
 fn exchange_logs(
     fs: Files,
     data_dir: &Path,
@@ -327,7 +331,7 @@ fn exchange_logs(
 ) -> Result<(), String> {
     let (old, new) = (dedicated.join(OLD), dedicated.join(NEW));
     owner::release(fs, dedicated)?;
-    // The steps below rely on renames that a killed process may not have synced.
+    // The steps below rely on renames that a killed process may not have fsynced.
     fs.sync_folder(dedicated)?;
     if !fs.exists(&new) {
         if fs.exists(&old) || fs.has_log(dedicated)? {
@@ -351,14 +355,15 @@ fn exchange_logs(
     point(fs, data_dir, &data_dir.join(LOG), dedicated)?;
     fs.sync_folder(&data_dir.join("member"))?;
     owner::release(fs, &new)?;
-    // Files beside the segments, such as one that a power loss has left of the check of access, would block every start.
+    // Move stray files too, such as a write-access probe left by a power loss. They would make the `rmdir` fail at
+    // every start.
     for name in fs.names(&new)? {
         fs.move_to(&new.join(&name), &dedicated.join(&name))?;
     }
     fs.remove_folder(&new)
 }
 
-/// A log in the data directory at the end of a path that no longer exists.
+/// Looks for the WAL of a moved data directory, by trying each suffix of `stale_path` under `data_dir`.
 fn moved_log(fs: Files, data_dir: &Path, gone: &Path) -> Result<Option<PathBuf>, String> {
     let mut end = gone.components();
     while end.next().is_some() {

@@ -1,32 +1,34 @@
-//! Which data directory uses a log that lies outside of it.
+//! Tracks which data directory owns an external WAL directory.
 //!
-//! A copy of a data directory has the links of its original, and would write into the original's log. So a file beside such a
-//! log names the data directory that uses it. Times of birth tell a copy from a directory that was moved or is mounted
-//! elsewhere, because no tool copies them.
+//! A copied data directory has the original's symlinks, and would write to the original's WAL. So a file beside the WAL
+//! names its owner. Birth times distinguish a copy from a directory that was moved or remounted, because no tool copies
+//! them.
 use crate::startup::{FileType, Files, Metadata, files::draft_of};
 use detcd_core::{checkpoint::snap, json};
 use std::path::{Path, PathBuf};
 
-/// The file that names the owner. If it is empty, the next data directory may claim the log.
+/// The file that names the WAL's owner. If it is empty, the next data directory to start may claim the WAL.
 pub const FILE: &str = "owner.json";
-/// The resolution of a file system's times, in nanoseconds.
+/// The resolution of file timestamps, in nanoseconds.
 const TICK: u64 = 4_000_000;
 
-/// Another data directory that uses a folder.
+/// Another data directory that owns a WAL or snap directory.
 #[derive(Debug, Default)]
 pub struct Other {
-    /// The directory's path at its last start. Version 0.1.0 stored none.
+    /// The owner's path at its last start. Version 0.1.0 did not store it.
     pub data_dir: Option<PathBuf>,
-    /// The folder's path relative to that directory, if it lies inside.
+    /// The owned directory's path relative to the owning data directory, if it is inside.
     pub inner: Option<PathBuf>,
 }
 
 #[derive(PartialEq)]
 struct Owner {
     data_dir: String,
-    /// The identities of the data directory and of its `member` folder. An import replaces one of the two.
+    /// The birth times or inodes of the data directory and of its `member` directory. An import replaces one of the
+    /// two.
     identities: Vec<String>,
-    /// The identity of this file. It differs in a copy of the log, which any data directory may claim.
+    /// The birth time or inode of the owner file itself. It differs in a copied WAL, which any data directory may
+    /// claim.
     file: String,
 }
 
@@ -52,7 +54,7 @@ impl Owner {
     }
 }
 
-/// The owner of a folder outside of `data_dir`, unless that is `data_dir` itself. None if no directory uses it.
+/// The owner of the external directory `dir`. `None` if it has no owner or belongs to `data_dir`.
 pub fn other(fs: Files, data_dir: &Path, folder: &Path) -> Option<Other> {
     let path = folder.join(FILE);
     let Ok(text) = fs.read(&path) else {
@@ -65,17 +67,17 @@ pub fn other(fs: Files, data_dir: &Path, folder: &Path) -> Option<Other> {
     let named = PathBuf::from(&owner.data_dir);
     let owns = |folder: &Path| identities(fs, folder).iter().any(|one| owner.identities.contains(one));
     let is_ours = if owns(data_dir) {
-        // A snapshot of a whole file system has the same times as the original.
+        // A match is not enough: a file system snapshot has the same birth times as its original.
         is_same(fs, &named, data_dir) || !fs.exists(named.join("member")) || !owns(&named)
     } else {
-        // As in etcd, a member whose data directory was emptied starts from its log.
+        // As in etcd, a member whose data directory was emptied starts from its WAL.
         let is_empty = !fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND));
         is_empty && location(fs, data_dir) == named
     };
     (!is_ours).then_some(Other { data_dir: Some(named), inner: None })
 }
 
-/// Names `data_dir` as the owner of a folder outside of it.
+/// Records `data_dir` as the owner of the external directory `dir`.
 pub fn claim(fs: Files, data_dir: &Path, folder: &Path) -> Result<(), String> {
     let path = folder.join(FILE);
     let owner = |facts: Metadata| Owner {
@@ -87,24 +89,24 @@ pub fn claim(fs: Files, data_dir: &Path, folder: &Path) -> Result<(), String> {
     if fs.metadata(&path).is_ok_and(|facts| written == Some(owner(facts))) {
         return Ok(());
     }
-    // A draft that is left over would lend its time of birth to the file.
+    // Reusing a leftover temporary file would keep its old birth time.
     fs.remove_file(&draft_of(&path))?;
     fs.write_by(&path, |file| file.append(owner(file.stat()?).encode().as_bytes()))?;
     fs.sync_folder(folder)
 }
 
-/// Removes the name of the owner.
+/// Removes the owner file from `dir`.
 pub fn release(fs: Files, folder: &Path) -> Result<(), String> {
     fs.remove_file(&folder.join(FILE))
 }
 
-/// Leaves a folder to the first data directory that starts on it.
+/// Writes an empty owner file, so that the first data directory to start can claim `dir`.
 pub fn offer(fs: Files, folder: &Path) -> Result<(), String> {
     fs.write(&folder.join(FILE), &[])?;
     fs.sync_folder(folder)
 }
 
-/// Whether two paths lead to one folder, also through different mounts.
+/// Whether two paths refer to the same directory, even through different mounts.
 pub fn is_same(fs: Files, one: &Path, other: &Path) -> bool {
     let inode = |path| fs.metadata(path).map(|facts| (facts.device, facts.inode)).ok();
     inode(one).is_some() && inode(one) == inode(other)
@@ -130,13 +132,13 @@ fn identity(facts: &Metadata) -> String {
     }
 }
 
-/// The time of birth since 1970. Some file systems have none, and some none for their root.
+/// A file's birth time in Unix nanoseconds. Some file systems record none, or none for their root.
 fn birth(facts: &Metadata) -> Option<u64> {
     facts.born.filter(|age| *age > 0)
 }
 
-/// Whether no member has started on a data directory, and its log has been used. Version 0.1.0 named no owners. `None` if the
-/// file system does not tell.
+/// Detects a copied data directory without an owner file, which version 0.1.0 did not write: no member has started on
+/// the directory, yet its WAL has been used. `None` if the file system lacks the timestamps.
 fn is_unused_copy(fs: Files, data_dir: &Path, log: &Path) -> Option<bool> {
     let made = fs.metadata(data_dir.join("member")).ok()?.born?;
     let snaps = data_dir.join(snap::FOLDER);
@@ -144,7 +146,7 @@ fn is_unused_copy(fs: Files, data_dir: &Path, log: &Path) -> Option<bool> {
     let mut names = fs.names(&snaps).ok()?;
     let (mut born, mut changed, mut has_image) = (0, 0, false);
     if fs.is_stop_copy(&backend) {
-        // The stop wrote these files after the start, and would hide it.
+        // Ignore the files written at shutdown: their timestamps would mask the evidence of the start.
         names.retain(|name| ![&backend, &Files::sums_of(&backend)].contains(&&snaps.join(name)));
         born = made;
     }
@@ -154,9 +156,10 @@ fn is_unused_copy(fs: Files, data_dir: &Path, log: &Path) -> Option<bool> {
         changed = changed.max(facts.changed);
         has_image |= snap::parse_image_name(&name).is_some();
     }
-    // A restore renames its files when they are complete, and so does a member with its checkpoints.
+    // Account for renames: a restore renames its files when they are complete, and so does a member with its
+    // checkpoints.
     let newest = if has_image { born } else { born.max(changed) };
-    // A start makes a file there for a moment, to see whether it may write.
+    // Every start updates the directory's mtime, because it creates a temporary file to probe for write access.
     if fs.metadata(&snaps).ok()?.modified > newest + TICK {
         return Some(false);
     }
@@ -170,7 +173,7 @@ fn is_unused_copy(fs: Files, data_dir: &Path, log: &Path) -> Option<bool> {
     if !is_older && has_image {
         return Some(false);
     }
-    // The log of a restore is made with its data directory, and free until a member starts.
+    // A restore creates the WAL together with the data directory. That WAL is unused until a member appends to it.
     let restored = fs.replay(log, u64::MAX).ok().and_then(|log| Some(log.restored?.index < log.last_index()));
     Some(restored.unwrap_or(is_older))
 }
