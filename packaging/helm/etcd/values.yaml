@@ -1,88 +1,88 @@
-# The image of `cargo xtask package`, in a registry that the nodes reach.
+# The image from `cargo xtask package`, in a registry that the nodes can reach.
 image: detcd:v0.1.0
 imagePullSecrets: []
 
-# More members join one after the other, by `etcdctl member add`. Remove a member before you lower the number: README.md.
+# New members join one at a time, through `etcdctl member add`. Remove a member before scaling down: see README.md.
 replicas: 3
-# How many members the cluster began with. Never change it; a cluster that begins with one member needs 1.
+# Cluster size at bootstrap. Never change it; use 1 to bootstrap a single member.
 initialReplicas: 3
 
 storage:
-  # At least three times the quota and 128 MB.
+  # At least 3 x quota + 128 MB.
   size: 8Gi
-  # Empty for the default storage class. Disks should sync within 10 ms.
+  # Empty: the default storage class. fsync should take at most 10 ms.
   className: ""
 
 resources:
   requests: { cpu: 250m, memory: 512Mi }
-  # Without `memory` here, the chart sets a limit that suits the quota: README.md.
+  # Without `memory` here, the chart derives a limit from the quota: see README.md.
   limits: {}
 
-# Further settings, by the keys of etcd's configuration file.
+# Extra settings, as keys of etcd's configuration file.
 config:
   auto-compaction-retention: 1h
-# The same as flags, such as --max-txn-ops=256.
+# Extra flags, such as --max-txn-ops=256.
 extraArgs: []
 
 tls:
-  # A secret with ca.crt, tls.crt and tls.key, as cert-manager makes it, for clients and members. README.md lists the names
-  # that the certificate needs. Empty: no TLS.
+  # A Secret with ca.crt, tls.crt and tls.key (cert-manager's layout), for client and peer TLS. README.md lists the
+  # required SANs. Empty: no TLS.
   secret: ""
 
-# For the Prometheus operator, and Grafana's sidecar.
+# For the Prometheus operator and the Grafana sidecar.
 monitoring:
   serviceMonitor: false
   rules: false
   dashboard: false
 
-# A continuous backup, from which any moment can be restored: README.md.
+# Continuous backup with point-in-time recovery: see README.md.
 archive:
   # s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Empty: none.
   url: ""
-  # A secret with the cloud's variables, such as AWS_ACCESS_KEY_ID. Empty if the service account has the rights.
+  # A Secret with cloud credentials, such as AWS_ACCESS_KEY_ID. Empty if the service account has access.
   secret: ""
 
-# Snapshots by schedule, each checked, on a volume of their own: README.md.
+# Scheduled, verified snapshots on a dedicated volume: see README.md.
 snapshots:
-  # As in cron, such as "0 */6 * * *". Empty: none.
+  # Cron syntax, such as "0 */6 * * *". Empty: none.
   schedule: ""
-  # How many to keep.
+  # Snapshots to keep.
   keep: 28
   storage:
     size: 20Gi
     className: ""
-  # Instead of a new volume.
+  # Use this PVC instead of a new volume.
   existingClaim: ""
-  # Variables of `etcdctl snapshot save`, such as ETCDCTL_USER.
+  # Environment for `etcdctl snapshot save`, such as ETCDCTL_USER.
   extraEnv: []
-  # Any image with a shell, to name and remove files.
+  # Any image with a shell, to name and prune snapshots.
   shellImage: busybox:1.37
 
-# Drains evict one member at a time.
+# Node drains evict one member at a time.
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# The pods use the Kubernetes API in no way. An account can allow them an image registry or a security policy.
+# The pods never call the Kubernetes API. A service account can grant registry access or a security policy.
 serviceAccount:
   create: false
-  # Empty: that of the release, or the default account without `create`.
+  # Empty: named after the release, or the default account without `create`.
   name: ""
   annotations: {}
 
-# Fields of the members' pods, as Kubernetes has them. Those of placement and security apply to the jobs of the chart, too.
+# Standard pod fields for the members. Scheduling and security fields also apply to the chart's jobs.
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 affinity: {}
-# Without a labelSelector, they apply to the members.
+# A constraint without a labelSelector selects the members.
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: ScheduleAnyway
 podAnnotations: {}
 podLabels: {}
-# Changes to the chart's own, which run the members without any rights.
+# Overrides for the chart's defaults, which run the members unprivileged.
 podSecurityContext: {}
 securityContext: {}
 extraEnv: []

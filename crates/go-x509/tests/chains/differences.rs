@@ -10,7 +10,7 @@ pub struct Meant {
     pub covers: fn(&Difference, &str) -> bool,
 }
 
-const KEYS: &str = "keys of certificates, also of authorities: RSA below 2048 bits, ECDSA on P-224 |";
+const KEYS: &str = "certificate and CA keys: RSA below 2048 bits, ECDSA on P-224 |";
 
 pub const MEANT: &[Meant] = &[
     Meant {
