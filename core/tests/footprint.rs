@@ -1,4 +1,5 @@
-//! Compares the estimate by which a member admits data with the allocator's count. A program of its own, for its allocator.
+//! Compares the memory estimate used for admission control with the bytes actually allocated. This is a separate test
+//! binary because it replaces the global allocator.
 #![allow(unsafe_code, reason = "allocators have no safe interface")]
 #![cfg(test)]
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use std::{
 };
 
 thread_local! {
-    /// The bytes in use, and their peak.
+    /// The bytes currently allocated by this thread, and their peak.
     static COUNT: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
@@ -31,17 +32,17 @@ fn count(bytes: i64) {
 
 struct Counting;
 
-// SAFETY: `System` does the work.
+// SAFETY: every call is forwarded unchanged to the `System` allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size().next_multiple_of(8) as i64);
-        // SAFETY: see above.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         count(-(layout.size().next_multiple_of(8) as i64));
-        // SAFETY: see above.
+        // SAFETY: the caller passes memory that `alloc` got from `System` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
@@ -54,13 +55,14 @@ const PUTS: u32 = 12_000;
 #[derive(Clone, Copy, Debug)]
 struct Shape {
     key_len: usize,
-    /// Of each key.
+    /// The number of versions of each key.
     versions: u32,
     leases: u32,
     is_scattered: bool,
 }
 
-/// Room for a file, which is not counted. Files are dropped only after their shape.
+/// Allocates a buffer that stands for a file, and so is excluded from the heap count. Drop it only after the workload
+/// has been measured.
 fn file(len: usize) -> Vec<u8> {
     let before = COUNT.get();
     let file = Vec::with_capacity(len);
@@ -96,7 +98,7 @@ fn peak_of<T>(work: impl FnOnce() -> T) -> i64 {
     COUNT.get().1
 }
 
-/// Returns the bytes at rest.
+/// Measures one workload, and adds each inaccurate estimate to `failures`. Returns the heap bytes of the idle state.
 fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
     let me = Member {
         id: MemberId(1),
@@ -132,7 +134,7 @@ fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
     );
     let (heap, at_rest) = (state.view().heap(), COUNT.get().0);
     let mut judge = |what: &str, counted: i64, estimate: u64, least: i64| {
-        // The limit has a quarter to spare.
+        // Tolerate 10% above the estimate: the memory limit has 25% headroom.
         let percent = 100 * counted / estimate as i64;
         if !(least..=110).contains(&percent) {
             wrong.push(format!("{what} takes {percent} % of the estimate: {shape:?}"));

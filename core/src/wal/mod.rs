@@ -1,13 +1,13 @@
-//! The write-ahead log: etcd's records and segments as bytes. The driver opens the files.
+//! The write-ahead log (WAL) in etcd's format. This module only encodes and decodes bytes; the driver does the I/O.
 //!
-//! A log is a chain of segment files. A segment is a sequence of frames, a frame holds one record, and each record
-//! has a checksum over everything since the chain began. So the reader notices a record that is lost, moved or
-//! exchanged. Only the last write can be incomplete, and it was never acknowledged.
+//! A WAL is a sequence of segment files. A segment is a sequence of frames, a frame holds one record, and each record
+//! carries a running CRC over all records so far. The reader therefore detects a record that is lost, moved or
+//! replaced. Only the last write can be torn, and that write was never acknowledged.
 //!
-//! `writer` encodes; `reader` reads back; `tear` finds the end of an interrupted write, where the driver cuts the file
-//! ([`Tail::good_bytes`]). [`Replayed::check`] says whether the log continues a checkpoint. Where a member
-//! refuses to start, [`account`] tells what is left: `runs` finds the intact records, with flipped bits corrected by `mend`,
-//! `origin` decides which are this member's, and `merge` makes one log of them.
+//! `writer` encodes; `reader` decodes; `tear` recognizes a torn tail, which the driver truncates at
+//! [`WalTail::valid_bytes`]. [`ReplayedWal::check_continues_from`] verifies that the WAL continues a checkpoint. If a
+//! member refuses to start, `account` reports what can be salvaged: `runs` finds the intact records, `mend` corrects
+//! single bit flips, `origin` decides which records this member wrote, and `merge` combines them into one Raft log.
 mod account;
 mod damage;
 mod frame;

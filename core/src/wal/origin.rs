@@ -1,8 +1,9 @@
-//! Decides who wrote each run. Only the header of a segment names its owner, so other runs need a link to one.
+//! Decides which runs of intact WAL records this member wrote. Only a segment header names the WAL's owner, so a run
+//! without a header must be linked to a run with one.
 //!
-//! The strongest link after the checksum is the request ID in an entry: 16 bits of the proposer's member ID, then a counter
-//! that starts at a random value, or in etcd at the clock, whenever the process starts. Runs with neighbouring IDs come from
-//! one process, and so from one cluster, even if another cluster has the same member IDs.
+//! After the CRC chain, the strongest link is an entry's request ID: 16 bits of the proposer's member ID, then a
+//! counter that each process starts at a random value (etcd: at the clock). Runs with nearby request IDs come from the
+//! same process, and so from the same cluster, even if another cluster has the same member IDs.
 use super::{
     frame::BLOCK,
     runs::{Content, Run},
@@ -21,17 +22,18 @@ use detcd_proto::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     Ours,
-    /// A longer run has the same records.
+    /// Another run contains all of this run's records.
     Copy,
     Foreign,
-    /// Nothing links it to this member, and nothing to another cluster.
+    /// No evidence links the run to this member or to another cluster.
     Unverified,
 }
 
-/// IDs that differ only in these low bits are neighbours.
+/// Request IDs that differ only in this many low bits are attributed to the same proposer process.
 const COUNTER_BITS: u32 = 20;
 
-/// The origin of each run, and the owner of the WAL if a header names it. `members`: the members in the checkpoint.
+/// Returns the origin of each run, and the WAL's owner if a segment header names it. `members` are the member IDs in
+/// the checkpoint.
 pub fn classify(runs: &[Run], members: &[u64], bugs: SeededBugs) -> (Vec<Origin>, Option<Metadata>) {
     let processes: Vec<BTreeSet<u64>> = runs.iter().map(processes).collect();
     let mut known: BTreeSet<u16> = members.iter().map(|id| *id as u16).collect();
@@ -50,7 +52,8 @@ pub fn classify(runs: &[Run], members: &[u64], bugs: SeededBugs) -> (Vec<Origin>
 
     let mut origins = alloc::vec![Origin::Copy; runs.len()];
     for group in groups.values() {
-        // A group that outweighs ours casts doubt on the choice, so it is never dismissed.
+        // A group with more bytes than ours suggests that we chose the wrong group, so it is never dismissed as
+        // foreign.
         let is_foreign =
             group.has_requests && group.members.is_disjoint(&known) && group.bytes <= our_bytes.max(BLOCK);
         let is_ours = ours.iter().any(|ours| core::ptr::eq(*ours, group));
@@ -69,23 +72,23 @@ pub fn classify(runs: &[Run], members: &[u64], bugs: SeededBugs) -> (Vec<Origin>
     (origins, owner)
 }
 
-/// Runs that are linked to each other.
+/// Runs attributed to one writer, because they are adjacent, name the same owner, or have nearby request IDs.
 #[derive(Default)]
 struct Group {
     runs: Vec<usize>,
     bytes: usize,
-    /// The bytes of the longest run.
     longest: usize,
-    /// The bytes and the metadata of the longest run with a segment header.
+    /// The length in bytes and the owner metadata of the longest run that has a segment header.
     head: Option<(usize, Metadata)>,
-    /// Zeros follow that run, as they follow the end of a WAL.
+    /// Zeros follow the run in `header`, as they follow the end of a WAL.
     is_head_complete: bool,
     has_requests: bool,
     /// The low 16 bits of each member ID that the runs mention.
     members: BTreeSet<u16>,
 }
 
-/// The group of this member. `known`: the members in the checkpoint.
+/// Picks the group that this member most likely wrote. `known_members` holds the low 16 bits of the checkpoint's member
+/// IDs.
 fn choose(groups: &BTreeMap<usize, Group>, known: &BTreeSet<u16>) -> Option<usize> {
     let possible =
         || groups.iter().filter(|(_, group)| known.is_empty() || !group.members.is_disjoint(known));
@@ -94,7 +97,8 @@ fn choose(groups: &BTreeMap<usize, Group>, known: &BTreeSet<u16>) -> Option<usiz
         groups.max_by_key(|(_, group)| (has_head || group.has_requests, group.bytes))
     };
     match (heaviest(true), heaviest(false)) {
-        // One foreign block over the only header is likelier than many foreign blocks directly after it.
+        // It is likelier that one foreign disk block overwrote the only segment header than that many foreign blocks
+        // directly follow our header.
         (Some((_, head)), Some((rival, group)))
             if head.bytes <= BLOCK && !head.is_head_complete && group.longest > BLOCK =>
         {
@@ -144,7 +148,8 @@ fn root(parents: &mut [usize], mut run: usize) -> usize {
     run
 }
 
-/// Whether another run has the first and the last record of each run, and so all of them. Of equal runs the first stays.
+/// For each run, whether another run contains its first and last record, and hence all its records. Among identical
+/// runs, the first is not a duplicate.
 fn copies(runs: &[Run], bugs: SeededBugs) -> Vec<bool> {
     let ends = |run: &Run| [run.first(), run.last()].map(|record| (record.crc, record.len));
     let mut holders: BTreeMap<_, BTreeSet<usize>> =
@@ -162,7 +167,7 @@ fn copies(runs: &[Run], bugs: SeededBugs) -> Vec<bool> {
     runs.iter().enumerate().map(is_copy).collect()
 }
 
-/// The fields with the ID of an `InternalRaftRequest`, a v2 `Request` and a `ConfChange`.
+/// Decodes only the request ID of an `InternalRaftRequest`, a v2 `Request` or a `ConfChange`.
 #[derive(Message)]
 struct Proposal {
     #[prost(uint64, tag = "1")]
@@ -177,19 +182,19 @@ struct ProposalHeader {
     id: u64,
 }
 
-/// The request IDs of a run without their low bits; never 0.
+/// The nonzero request IDs of a run without their low `COUNTER_BITS`. Such a prefix identifies the proposer process.
 fn processes(run: &Run) -> BTreeSet<u64> {
     let process = |entry: &Entry| {
         let proposal = Proposal::decode(entry.data.as_deref()?).ok()?;
         Some(proposal.header.map_or(proposal.id, |header| header.id) >> COUNTER_BITS)
     };
     let mut all = BTreeSet::new();
-    // `collect` would buffer one number for each entry.
+    // `extend` deduplicates as it goes; `collect` would first buffer one prefix per entry.
     all.extend(run.entries().filter_map(process).filter(|process| *process != 0));
     all
 }
 
-/// The members that a run names as owner, in votes, in marks and in membership changes.
+/// The member IDs in a run's segment header, votes, checkpoint marks and membership changes.
 fn mentioned(run: &Run) -> impl Iterator<Item = u64> {
     let marked = run.marks().filter_map(|mark| mark.conf_state.as_ref());
     let marked = marked.flat_map(|members| members.voters.iter().chain(&members.learners).copied());

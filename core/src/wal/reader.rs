@@ -1,4 +1,4 @@
-//! Reads segments back: every record that was ever synced, and no torn one.
+//! Replays WAL segments. Returns every record that was fsynced, and never a torn record.
 #![deny(clippy::indexing_slicing)]
 use super::{
     SegmentName,
@@ -12,7 +12,7 @@ use crate::{SeededBug, SeededBugs};
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
-/// The owner of the log, from the beginning of any of its segments. Promises nothing about the rest of the log.
+/// Reads the member and cluster ID from the header of any segment. Does not verify the WAL.
 pub fn owner(beginning: &[u8]) -> Option<Metadata> {
     let mut at = 0;
     while let Frame::Record { record, next, .. } = frame::decode(beginning, at) {
@@ -24,22 +24,22 @@ pub fn owner(beginning: &[u8]) -> Option<Metadata> {
     None
 }
 
-/// Takes the segments in order; then `finish`.
+/// Replays a WAL. Pass it the segments in order, then call `finish`.
 #[derive(Debug, Default)]
 pub struct Reader {
-    /// Metadata and tail are set by `finish`.
+    /// The records replayed so far. `finish` fills in the `metadata` and `tail` fields.
     log: Replayed,
     metadata: Option<Metadata>,
     tail: Option<Tail>,
-    /// The commit index has passed the end of the log: only so many entries stay, unless the next one
-    /// follows the last.
+    /// Set when the commit index passes the last entry: the number of entries known to be committed before that. The
+    /// log is truncated to this length, unless the next entry continues it without a gap.
     sure_entries: Option<usize>,
     crc: u32,
-    /// The write of the last record.
+    /// The stamp of the last record read, which identifies the disk write that contained it.
     stamp: Stamp,
-    /// The number of records of this segment so far.
+    /// The number of records read from the current segment.
     place: usize,
-    /// The current segment is the first that the log ever had.
+    /// The current segment has sequence number 0, so its CRC chain must start at zero.
     is_first: bool,
     /// Entries before this index need not be kept.
     needed_from: u64,
@@ -56,13 +56,13 @@ impl Reader {
         Reader { needed_from: index, ..self }
     }
 
-    /// Reads one whole segment file. Only the last one may end in a torn record.
+    /// Reads one whole segment file. Only the last segment may end in a torn record.
     pub fn segment(&mut self, name: SegmentName, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
         self.follows(name)?;
         self.records(name, bytes, |at| frame::decode(bytes, at), is_last)
     }
 
-    /// Like [`Reader::segment`], but the entries' data are parts of `bytes` instead of copies.
+    /// Zero-copy variant of [`Reader::read_segment`]: entry payloads are slices of `bytes`.
     pub fn shared_segment(&mut self, name: SegmentName, bytes: &Bytes, is_last: bool) -> Result<(), Damage> {
         self.follows(name)?;
         self.records(name, bytes, |at| frame::decode_shared(bytes, at), is_last)
@@ -78,7 +78,7 @@ impl Reader {
         Ok(())
     }
 
-    /// `decode`: the frame at an offset of the segment.
+    /// Replays the records of one segment. `decode` returns the frame at a byte offset.
     fn records(
         &mut self,
         name: SegmentName,
@@ -100,7 +100,8 @@ impl Reader {
                     }
                     Err(why) => why,
                 },
-                // Zeros of a preallocated file. An earlier segment is followed by the next one's checksum.
+                // Zeros mark the end of a preallocated file. If an earlier segment ends too soon, the next segment's
+                // CRC reveals it.
                 Frame::End if !is_last || tear::is_zero(bytes, at..bytes.len()) => break,
                 Frame::End | Frame::Broken => Why::Frame,
             };
@@ -109,7 +110,7 @@ impl Reader {
                 [self.log.last_index(), self.log.hard_state.commit, name.first_index.saturating_sub(1)];
             let last_index = marks.chain(known).max().unwrap_or(0);
             let end = tear::End { at, write_start, stamp: self.stamp, crc: self.crc, last_index };
-            // A segment gets its name after its head is synced.
+            // A segment header cannot be torn: it is fsynced before the file gets its final name.
             torn = is_last
                 && self.expected().is_none()
                 && matches!(why, Why::Frame | Why::Crc)
@@ -133,13 +134,14 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether only one bit is wrong at a damaged place.
+    /// Whether a single flipped bit explains `damage`.
     pub fn is_one_bit(&self, damage: &Damage, bytes: &[u8]) -> bool {
         let at = usize::try_from(damage.offset);
         at.is_ok_and(|at| mend::mended(bytes, at, self.crc, self.expected()).is_some())
     }
 
-    /// The content up to the damage, if there was any. [`Replayed::check`] tells whether a member can start from it.
+    /// Returns the WAL's content, up to the damage if there was any. [`ReplayedWal::check_continues_from`] tells
+    /// whether a member can start from it.
     pub fn finish(mut self) -> Result<Replayed, Damage> {
         self.drop_unsure();
         let tail = self.tail.unwrap_or_default();
@@ -147,7 +149,8 @@ impl Reader {
         Ok(Replayed { metadata: self.metadata.ok_or(damage)?, tail, ..self.log })
     }
 
-    /// A segment begins with the checksum of the last one and the owner.
+    /// The record type that must come next in a segment header: the previous segment's CRC, then the metadata. `None`
+    /// after the header.
     fn expected(&self) -> Option<Kind> {
         [Kind::Crc, Kind::Metadata].get(self.place).copied()
     }
@@ -158,7 +161,8 @@ impl Reader {
             return Err(Why::UnknownRecord(record.r#type));
         }
         if kind == Some(Kind::Crc) {
-            // Segments before this one may have been removed, but not before the first.
+            // The first segment read may start with any CRC, because its predecessors may have been purged. Segment 0
+            // has no predecessor.
             if (self.crc != 0 || self.is_first) && self.crc != record.crc {
                 return Err(Why::Crc);
             }
@@ -177,14 +181,14 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes in a record whose checksum is right.
+    /// Decodes and applies a record whose checksum has been verified.
     fn content(&mut self, record: walpb::Record) -> Result<(), Why> {
         let data = record.data.unwrap_or_default();
         let decode = |error: prost::DecodeError| Why::Decode(alloc::format!("{error}"));
         match Kind::of(record.r#type) {
             Some(Kind::Metadata) => self.metadata(Metadata::decode(&data[..]).map_err(decode)?),
             Some(Kind::Entry) => {
-                // The entry's data are a part of the record's.
+                // Zero-copy: the entry's payload is a slice of the record's data.
                 let entry = match frame::usual_entry(&data) {
                     Some(entry) => entry,
                     None => raftpb::Entry::decode(data).map_err(decode)?,
@@ -224,12 +228,14 @@ impl Reader {
         }
     }
 
-    /// The commit index passes the end of the log when a snapshot is installed, or when the disk has lost
-    /// entries. Entries not known to be committed until then may conflict with the snapshot, and must not count
-    /// as committed if it is lost.
+    /// Applies a hard state record.
+    ///
+    /// The commit index passes the end of the log when a snapshot is installed, or when the disk has lost entries.
+    /// Entries that were uncommitted until then may conflict with the snapshot, and must not count as committed if the
+    /// snapshot is lost.
     fn state(&mut self, state: raftpb::HardState) {
-        // `snapshot restore`, etcd's and this one, writes a vote in the founding term after the members. Nothing
-        // else does.
+        // Only `snapshot restore` (etcd's and ours) writes a vote in the bootstrap term, right after the entries that
+        // add the members.
         let names_members = |entry: &raftpb::Entry| entry.r#type == raftpb::EntryType::EntryConfChange as i32;
         if state.term == FOUNDING_TERM
             && state.vote != 0
@@ -243,7 +249,7 @@ impl Reader {
             && state.commit > last.index
         {
             let committed = self.log.hard_state.commit.saturating_add(1).saturating_sub(first.index);
-            // A new segment repeats the state: the first one counts.
+            // Each new segment repeats the hard state, so keep the count from its first occurrence.
             self.sure_entries.get_or_insert(usize::try_from(committed).unwrap_or(usize::MAX));
         }
         self.log.hard_state = state;
@@ -255,8 +261,11 @@ impl Reader {
         }
     }
 
-    /// A checkpoint's entries are committed. If the log has another term at the checkpoint's index, or an older term
-    /// after it, the checkpoint is an installed one, and no entry from that index on was ever committed.
+    /// Applies a checkpoint mark, and truncates the entries that conflict with it.
+    ///
+    /// A checkpoint covers only committed entries. If the log has a different term at the checkpoint's index, or an
+    /// older term after it, the checkpoint is a snapshot from the leader, and no local entry from that index on was
+    /// ever committed.
     fn mark(&mut self, mark: walpb::Snapshot) {
         if let Some(first) = self.log.entries.first() {
             let conflicts = if mark.index.checked_add(1) == Some(first.index) {
@@ -273,17 +282,18 @@ impl Reader {
         self.log.snapshots.push(mark);
     }
 
-    /// Replaces this entry and everything after it: a new leader has overwritten a conflicting tail.
+    /// Appends `entry`. Existing entries from its index on are truncated, as when a new leader overwrites a conflicting
+    /// tail.
     fn entry(&mut self, entry: raftpb::Entry) -> Result<(), Why> {
         if entry.index > self.log.last_index().saturating_add(1) {
             self.drop_unsure();
         }
-        // Otherwise the leader has sent again what the disk had lost.
+        // An entry without a gap means that the leader is resending what the disk lost, so no truncation is needed.
         self.sure_entries = None;
         if let (Some(first), Some(last)) = (self.log.entries.first(), self.log.entries.last()) {
             let (first, first_term, have) = (first.index, first.term, last.index);
             if entry.index > have.saturating_add(1) {
-                // Allowed after the mark of a checkpoint that holds the missing entries.
+                // A gap in the indexes is legal only if a marked checkpoint covers the missing entries.
                 let found = entry.index;
                 if !self.log.snapshots.iter().any(|mark| mark.index.checked_add(1) == Some(found)) {
                     return Err(Why::Gap { have, found });
@@ -294,21 +304,22 @@ impl Reader {
                 let place = entry.index.checked_sub(first).and_then(|place| usize::try_from(place).ok());
                 let held = place.and_then(|place| self.log.entries.get(place));
                 let is_repeated = held.is_some_and(|held| held.term == entry.term);
-                // A member without a state begins again at the first entry, or behind a snapshot. Any other entry
-                // below the first, or one of a later term, replaces a conflicting tail that began in a removed segment.
+                // A member that lost its state restarts its log at index 1 or right after a snapshot. Any other entry
+                // below `first`, or an entry of a later term, overwrites a conflicting tail that began in a purged
+                // segment.
                 let follows = |mark: &walpb::Snapshot| mark.index.checked_add(1) == Some(entry.index);
                 let begins_again = entry.index < first
                     && entry.term <= first_term
                     && (entry.index == 1 || self.log.snapshots.iter().any(follows));
                 if begins_again || (is_repeated && !self.bugs.has(SeededBug::VotePromiseForgotten)) {
-                    // A leader never sends an entry that the member has. So the member had lost its state, and it
-                    // must remember what it may have acknowledged until it has as much again.
+                    // A leader never sends an entry that the member has, so the member must have lost its state.
+                    // Remember the highest index that it may have acknowledged, until its log is that long again.
                     self.log.forgotten = self.log.forgotten.max(have);
                 }
                 self.log.entries.truncate(entry.index.saturating_sub(first) as usize);
             }
         }
-        // A restored cluster is recognized by all entries of its founding term.
+        // Keep the entries of the bootstrap term: all of them are needed to recognize a restored cluster.
         if entry.index <= self.needed_from && entry.term > FOUNDING_TERM {
             self.log.entries.clear();
         }

@@ -1,4 +1,4 @@
-//! The content of a log, and whether a member can start from it.
+//! The content of a replayed WAL, and whether a member can start from it.
 #![deny(clippy::indexing_slicing)]
 use super::{
     LearnerLimit, SegmentName,
@@ -8,41 +8,41 @@ use super::{
 use alloc::vec::Vec;
 use detcd_proto::{etcdserverpb::Metadata, raftpb, walpb};
 
-/// The term of the entries that bootstrap a cluster. Its first leader is elected in a later one, so no entry of this
-/// term changes a key and no member votes in it.
+/// The term of the entries that bootstrap a cluster. The first leader is elected in a later term, so this term has no
+/// key changes and no election.
 pub const FOUNDING_TERM: u64 = 1;
 
-/// The content of a log, and where to continue writing.
+/// The content of a WAL after replay, and the position at which to continue writing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Replayed {
     pub metadata: Metadata,
-    /// All zero if none was written.
+    /// The last hard state in the WAL; all zero if none was written.
     pub hard_state: raftpb::HardState,
-    /// The newest run of indices without a gap. It begins at 1 unless older entries were removed.
+    /// The newest entries with consecutive indexes. They start at index 1 unless older entries were removed.
     pub entries: Vec<raftpb::Entry>,
-    /// The gap before that run: a member that installed its leader's snapshot continues after it.
+    /// The index gap before `entries`, left by installing a snapshot from the leader.
     pub gap: Option<Gap>,
-    /// The member once had, and may have acknowledged, every entry up to here, and has lost some of them; 0 if it
-    /// lost none. Once `entries` reaches this index again, it holds every committed one.
+    /// If the member has lost entries: the highest index that it once had and may have acknowledged. Otherwise 0. Once
+    /// `entries` reaches this index again, the member has every committed entry that it lost.
     pub forgotten: u64,
-    /// The marks of checkpoints, in the order written. The first log has one at 0.
+    /// The checkpoint marks (etcd's snapshot records) in write order. A new WAL starts with a mark at index 0.
     pub snapshots: Vec<walpb::Snapshot>,
-    /// The cluster was restored from a snapshot, which holds the state at this entry. The entries up to here only
-    /// name the members.
+    /// The position of the snapshot, if the cluster was created by `snapshot restore`. The entries up to it only add
+    /// the members; the data is in the snapshot.
     pub restored: Option<Start>,
-    /// The limits under which learners were added, ascending; none in a log that etcd wrote.
+    /// The learner limits in force when learners were added, by ascending index. Empty in a WAL that etcd wrote.
     pub learner_limits: Vec<LearnerLimit>,
     pub tail: Tail,
 }
 
-/// An entry that does not follow the one before it.
+/// A jump in the indexes of two successive WAL entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub have: u64,
     pub found: u64,
 }
 
-/// The last entry that a checkpoint holds.
+/// The index and term of the last entry that a checkpoint covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
     pub index: u64,
@@ -55,24 +55,24 @@ impl Replayed {
         self.entries.last().map_or(0, |entry| entry.index)
     }
 
-    /// The checkpoints that a member can start from, oldest first: marks whose index is committed. A mark beyond that
-    /// was being written when the power failed.
+    /// The checkpoints that a member can start from, oldest first. A mark above the commit index is skipped: its write
+    /// was interrupted by a power loss.
     pub fn starts(&self) -> impl DoubleEndedIterator<Item = Start> + '_ {
         let commit = self.hard_state.commit;
         let marks = self.snapshots.iter().filter(move |mark| mark.index <= commit);
         marks.map(|mark| Start { index: mark.index, term: mark.term })
     }
 
-    /// Drops the entries because the state before them is lost. The vote stays, and so does the promise that this
-    /// member had every entry up to the last one.
+    /// Drops the entries because the state that they apply to is lost. Keeps the vote, and records in `lost_upto_index`
+    /// how far this member may have acknowledged the log.
     pub fn forget_entries(&mut self) {
         self.forgotten = self.forgotten.max(self.last_index());
         self.entries.clear();
         self.gap = None;
     }
 
-    /// The first state that only a checkpoint holds: that of a restored snapshot, or the first marked one in a log
-    /// without entries.
+    /// The index of the first state that replay cannot rebuild without a checkpoint: a restored snapshot, or the first
+    /// checkpoint of a WAL without entries.
     fn image_only_index(&self) -> Option<u64> {
         let first_marked = || self.starts().map(|start| start.index).find(|index| *index > 0);
         match self.restored {
@@ -82,14 +82,15 @@ impl Replayed {
         }
     }
 
-    /// Whether the log continues a checkpoint at `start`: it has the checkpoint's mark and every entry after it.
+    /// Verifies that the WAL continues the checkpoint at `start`: it must have the checkpoint's mark and every later
+    /// entry.
     pub fn check(&self, start: Start) -> Result<(), Damage> {
         let damage = |why| Err(Damage { segment: self.tail.segment, offset: self.tail.good_bytes, why });
         if let Some(index) = self.image_only_index().filter(|index| start.index < *index) {
             return damage(Why::ImageOnly { index });
         }
         let mut marks = self.snapshots.iter().filter(|mark| mark.index == start.index).peekable();
-        // A member that lost its state and received the log from its first entry has no mark at 0.
+        // A member that lost its state and received the whole log again has no checkpoint mark at index 0.
         let is_whole =
             start == Start::default() && self.entries.first().is_some_and(|first| first.index == 1);
         if marks.peek().is_none() && !is_whole {
@@ -101,7 +102,7 @@ impl Replayed {
             return damage(Why::SnapshotMismatch);
         }
         match (self.entries.first(), self.gap) {
-            // Only a checkpoint held the committed entries.
+            // Entries were committed, but the WAL has none of them, so the member cannot start without a checkpoint.
             (None, _) if start == Start::default() && self.hard_state.commit > 0 => {
                 damage(Why::Gap { have: 0, found: self.hard_state.commit.saturating_add(1) })
             }
@@ -114,18 +115,18 @@ impl Replayed {
     }
 }
 
-/// The end of the last segment.
+/// The end of the last WAL segment, where writing continues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
     pub segment: SegmentName,
-    /// The end of the last whole record, in bytes. Cut the file here before appending.
+    /// The offset after the last complete record. Truncate the file here before appending.
     pub good_bytes: u64,
-    /// The bytes after `good_bytes`, zeros of a preallocated file included.
+    /// The number of bytes after `valid_bytes`, including preallocated zeros.
     pub extra_bytes: u64,
-    /// An incomplete record follows the good bytes.
+    /// An incomplete record follows `valid_bytes`.
     pub torn: bool,
-    /// The running checksum at `good_bytes`.
+    /// The running checksum at `valid_bytes`.
     pub crc: u32,
-    /// The write that the last record belongs to.
+    /// The stamp of the last record, which identifies the disk write that contained it.
     pub stamp: Stamp,
 }

@@ -1,4 +1,4 @@
-//! Finds the intact records in damaged segments, at any position and of any member.
+//! Scans damaged WAL segments for runs of intact records, at any offset and regardless of which member wrote them.
 use super::{
     Damage, LearnerLimit, SegmentName,
     damage::Why,
@@ -16,7 +16,7 @@ use detcd_proto::{
     walpb,
 };
 
-/// An offset in a segment, which is given by its place in the list of segments.
+/// A byte offset in a segment. `segment` is an index into the list of scanned segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub segment: usize,
@@ -35,7 +35,7 @@ pub enum Content {
 #[derive(Debug)]
 pub struct Record {
     pub at: Position,
-    /// The length of the frame.
+    /// The length of the record's frame in bytes.
     pub len: usize,
     pub crc: u32,
     pub stamp: Stamp,
@@ -48,20 +48,21 @@ impl Record {
     }
 }
 
-/// Records that one writer wrote in this order, with none between them: each continues the checksum of the previous one.
+/// Consecutive WAL records from one writer: each record continues the CRC chain of the previous record.
 #[derive(Debug, Default)]
 pub struct Run {
-    /// Never empty.
+    /// The records in write order. Never empty.
     pub records: Vec<Record>,
-    /// The metadata of a segment header that is in its place.
+    /// The owner metadata, if the run contains a segment header whose CRC is plausible for that segment's sequence
+    /// number.
     pub head: Option<Metadata>,
-    /// The run before this one, if only one record with a damaged body lies between them.
+    /// The index of the preceding run, if only one record with a damaged body separates the two runs.
     pub continues: Option<usize>,
-    /// The next length word is zero, or the file ends.
+    /// The length word after the run is zero, or the file ends there.
     pub is_followed_by_zeros: bool,
-    /// The places where one bit had flipped. The records there are as they were written.
+    /// The single-bit flips that were corrected. The affected records have their original content.
     pub mended: Vec<Damage>,
-    /// The places in and after the run where the next record should be.
+    /// The offsets, within and after the run, at which the next record was expected but could not be read.
     pub damages: Vec<Damage>,
 }
 
@@ -100,7 +101,7 @@ impl Run {
     }
 }
 
-/// The runs of all segments, and the damage at the starts of segments.
+/// Returns the runs of intact records in all segments, and any damage found at the start of a segment.
 pub fn scan(segments: &[(SegmentName, Bytes)]) -> (Vec<Run>, Vec<Damage>) {
     let (mut runs, mut damages) = (Vec::new(), Vec::new());
     for (segment, (name, bytes)) in segments.iter().enumerate() {
@@ -122,20 +123,21 @@ struct Scan<'a> {
     name: SegmentName,
     bytes: &'a Bytes,
     runs: &'a mut Vec<Run>,
-    /// Frames outside runs, by the offset of the next frame. Their checksums can vouch for that one.
+    /// Frames that belong to no run, keyed by the offset of the following frame. Their stored CRC can verify that
+    /// following frame.
     unverified: BTreeMap<usize, Unverified>,
 }
 
 struct Unverified {
     header: Header,
-    /// It does not continue the checksum of the frame before it, or its sector is known to be damaged.
+    /// The frame does not continue the previous frame's CRC, or its sector is known to be damaged.
     has_failed: bool,
-    /// The run that ends in the sector with this frame's checksum.
+    /// The index of the run that ends right before this frame, in the sector that also stores this frame's CRC.
     after: Option<usize>,
 }
 
 impl Scan<'_> {
-    /// Reads the run at the start of the segment. Returns its end, and what is wrong with its start.
+    /// Reads the run at the start of the segment. Returns the run's end offset, and any damage to the segment header.
     fn head(&mut self, has_previous: bool) -> (usize, Option<Why>) {
         let previous = self.runs.last().map(|run| run.last().crc).filter(|_| has_previous);
         let expected = if self.name.seq == 0 { Some(0) } else { previous };
@@ -165,7 +167,7 @@ impl Scan<'_> {
         (end, (!is_in_place || is_new && has_previous).then_some(Why::Crc))
     }
 
-    /// Reads the next run at or after `from`, where the previous run has ended. Returns its end.
+    /// Reads the next run at or after `from`, the end of the previous run. Returns the new run's end offset.
     fn next_run(&mut self, from: usize) -> Option<usize> {
         let position = Position { segment: self.segment, offset: from };
         let ended = self.runs.iter().rposition(|run| run.last().end() == position);
@@ -177,7 +179,8 @@ impl Scan<'_> {
             }
             if let Some(header) = Header::read(self.bytes, at) {
                 let previous = self.unverified.remove(&at);
-                // A run that ends earlier in this sector shows damage that is finer than sectors.
+                // If the previous run broke off within this sector, the sector is partly corrupt, and its other frames
+                // are suspect too.
                 let is_in_damage = at == from || !from.is_multiple_of(SECTOR) && from / SECTOR == at / SECTOR;
                 let has_failed = previous.is_some() || is_in_damage && ended.is_some();
                 if let Some(previous) = previous
@@ -193,12 +196,14 @@ impl Scan<'_> {
         None
     }
 
-    /// Begins a run with `record`, for which the checksum of `previous` vouches. Returns the end of the run.
+    /// Starts a run with `record`, which was verified against the CRC stored in `previous`. Returns the run's end
+    /// offset.
     fn begin(&mut self, previous: &Unverified, record: Record) -> usize {
         let Unverified { header, has_failed, after } = previous;
         let (run, is_new) = self.run_after(header.crc);
         if is_new {
-            // No checksum covers the data of `previous`, but the two checksums show that their sectors belong together.
+            // The payload of `previous` cannot be verified. But the two CRCs chain, so the sectors that store them
+            // belong together: accept the payload if it lies within these sectors.
             let proven = [header.at, record.at.offset].map(|at| (at + WORD) / SECTOR);
             let mut sectors = header.data.start / SECTOR..header.data.end.div_ceil(SECTOR);
             let is_whole = !has_failed && sectors.all(|sector| proven.contains(&sector));
@@ -213,7 +218,7 @@ impl Scan<'_> {
         self.extend(run, end, crc)
     }
 
-    /// The run that ends with this checksum, or a new one.
+    /// Finds the longest run that ends with `crc`, or creates a run. Returns its index and whether it is new.
     fn run_after(&mut self, crc: u32) -> (usize, bool) {
         let ending = self.runs.iter().enumerate().filter(|(_, run)| crc != 0 && run.last().crc == crc);
         if let Some((run, _)) = ending.max_by_key(|(_, run)| run.records.len()) {
@@ -223,7 +228,8 @@ impl Scan<'_> {
         (self.runs.len() - 1, true)
     }
 
-    /// Appends the records from `at` on that continue `crc`. Returns the offset after them.
+    /// Appends records from offset `at` on to the run while they continue the CRC chain. Returns the offset after the
+    /// last record.
     fn extend(&mut self, run: usize, mut at: usize, mut crc: u32) -> usize {
         loop {
             let is_after_crc = matches!(self.runs[run].last().content, Content::Crc);
@@ -261,7 +267,8 @@ impl Scan<'_> {
     fn mended(&self, at: usize, before: u32, is_after_crc: bool) -> Option<Record> {
         let Mended { record, next, .. } =
             mend::mended(self.bytes, at, before, is_after_crc.then_some(Kind::Metadata))?;
-        // Other damage can look like one flipped bit by chance. If it goes on in the next frame, it is other damage.
+        // Larger damage can look like a single bit flip by chance, so reject the correction if the next frame is
+        // corrupt too.
         let is_next_sound = tear::is_zero(self.bytes, next..next + WORD)
             || Header::read(self.bytes, next).is_some()
             || mend::mended(self.bytes, next, record.crc, None).is_some();
@@ -279,7 +286,8 @@ impl Scan<'_> {
     }
 }
 
-/// None if a record of this type cannot have these data. Metadata follow a crc record, and nothing else does.
+/// Decodes a record's payload. `None` if it is invalid for the record type. A CRC record must be followed by metadata,
+/// and metadata is valid nowhere else.
 fn decode(kind: i64, data: Bytes, is_after_crc: bool) -> Option<Content> {
     match Kind::of(kind).filter(|kind| (*kind == Kind::Metadata) == is_after_crc)? {
         Kind::Crc => data.is_empty().then_some(Content::Crc),

@@ -3,7 +3,7 @@ use super::hex::{self, Hex};
 use alloc::string::String;
 use core::fmt;
 
-/// Names a segment by its place in the sequence and the index of the first entry that may be in it.
+/// The file name of a WAL segment: its sequence number, and the index of the first entry that it may contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentName {
     pub seq: u64,
@@ -28,15 +28,15 @@ impl fmt::Display for SegmentName {
     }
 }
 
-/// The segments, ascending, that a start after the entry at `index` does not need: a later segment holds that entry
-/// and so the checkpoint's mark after it.
+/// The segments, in ascending order, that are not needed to recover from a checkpoint at `index`. The segments that
+/// remain hold that entry, and so the checkpoint's mark, which was written after it.
 pub fn obsolete_segments(names: &[SegmentName], index: u64) -> &[SegmentName] {
     let kept = names.iter().rposition(|name| name.first_index <= index).unwrap_or(0);
     names.get(..kept).unwrap_or_default()
 }
 
-/// The consecutive segments up to the last one. Those before a missing segment were being removed when the power
-/// failed.
+/// The longest suffix of `names` with consecutive sequence numbers. Segments before a gap are left over from a purge
+/// that a power loss interrupted.
 pub fn contiguous_segments(names: &[SegmentName]) -> &[SegmentName] {
     let broken = |pair: &[SegmentName]| matches!(pair, [one, next] if next.seq != one.seq + 1);
     let begin = names.windows(2).rposition(broken).map_or(0, |before| before + 1);

@@ -1,9 +1,9 @@
-//! Tells a torn tail from damage.
+//! Distinguishes a torn tail of the WAL from corruption.
 //!
-//! When the power fails during a write, any of its sectors can be missing: they are zeros still, or lie beyond the end of the
-//! file. Nothing in that write was acknowledged, and no other write followed it. So the WAL may be truncated where a sector is
-//! missing and everything after it can belong to the same write. Anything else is damage to records that may have been
-//! acknowledged.
+//! After a power loss during a write, any of the write's sectors can be missing: they are still zeros, or lie beyond
+//! the end of the file. Nothing in that write was acknowledged, and no other write followed it. So the WAL may be
+//! truncated at a missing sector if everything after it can belong to the same write. Anything else is damage to
+//! records that may have been acknowledged.
 #![deny(clippy::indexing_slicing)]
 use super::{
     frame::{self, FIELDS, Header, Kind, SECTOR, Stamp, WORD},
@@ -12,20 +12,20 @@ use super::{
 use crate::{SeededBug, SeededBugs};
 use core::ops::Range;
 
-/// The end of the intact frames.
+/// The reader's state at the end of a segment's intact frames.
 pub struct End {
     pub at: usize,
-    /// The write of the frame at `at` began here or later.
+    /// A lower bound for the start offset of the write that contains the first unreadable frame.
     pub write_start: usize,
     /// The stamp and the checksum of the last intact frame.
     pub stamp: Stamp,
     pub crc: u32,
-    /// No intact entry or mark has a higher index.
+    /// An upper bound for the indexes of all intact entries and checkpoint marks.
     pub last_index: u64,
 }
 
-/// Whether the unreadable frame at `end` belongs to an interrupted write. `ignored`: later parts of the segment that are known
-/// to be stale or foreign.
+/// Whether the unreadable frame at `end` belongs to a torn write. `ignored` lists later byte ranges of the segment that
+/// are known to be stale or from another WAL.
 pub fn is_interrupted(segment: &[u8], end: &End, ignored: &[Range<usize>], bugs: SeededBugs) -> bool {
     let word = frame::word_at(segment, end.at).unwrap_or(0);
     let next = frame::read_word(word).map(|(length, _)| end.at + WORD + length.next_multiple_of(WORD));
@@ -41,15 +41,15 @@ pub fn is_interrupted(segment: &[u8], end: &End, ignored: &[Range<usize>], bugs:
     is_torn && is_one_write(segment, end, ignored)
 }
 
-/// Whether the bytes of `range` that the segment has are all zeros.
+/// Whether all bytes in `range` are zero. Bytes beyond the end of the segment count as zero.
 pub fn is_zero(segment: &[u8], range: Range<usize>) -> bool {
-    // Without an early exit within a chunk, the compiler compares many bytes at once.
+    // There is no early exit within a chunk, so the compiler can vectorize the loop.
     let mut chunks = segment.get(range.start..range.end.min(segment.len())).unwrap_or_default().chunks(4096);
     chunks.all(|chunk| chunk.iter().fold(0, |all, byte| all | byte) == 0)
 }
 
-/// Whether one flipped bit explains why the frame cannot be read. Where a whole sector is zeros, it does not: that this bit
-/// was the only one there, and just it flipped, is far less likely than that the sector is missing.
+/// Whether a single bit flip explains the unreadable frame. False if the bit lies in an all-zero sector: a missing
+/// sector is far likelier than a flip of a sector's only set bit.
 fn is_one_bit_wrong(segment: &[u8], end: &End) -> bool {
     mended(segment, end.at, end.crc, None).is_some_and(|mended| {
         let sector = mended.wrong / SECTOR * SECTOR;
@@ -57,17 +57,19 @@ fn is_one_bit_wrong(segment: &[u8], end: &End) -> bool {
     })
 }
 
-/// Whether a sector with a part of `at..to` is missing, other than the first. Bytes after `to` count: if a record's last bytes
-/// are zeros that begin a sector, the next record shows that the sector was written.
+/// Whether any sector that overlaps `at..to`, except the first, is all zeros or beyond the end of the file. Whole
+/// sectors are checked, even past `to`: if a record's trailing zeros start a sector, the next record proves that the
+/// sector was written.
 fn lacks_sector(segment: &[u8], at: usize, to: usize) -> bool {
     let mut sectors = ((at + 1).next_multiple_of(SECTOR)..to).step_by(SECTOR);
     to > segment.len() || sectors.any(|sector| is_zero(segment, sector..sector + SECTOR))
 }
 
-/// Whether everything from `end` on can be what is left of one write.
+/// Whether all bytes from `end` on can be the remains of a single write.
 fn is_one_write(segment: &[u8], end: &End, ignored: &[Range<usize>]) -> bool {
     let mut write = Write { end, is_stamped: None, has_entry: false, is_closed: false, has_ended: false };
-    // `at` is known to be the start of a frame; the frame before it, if its header was read.
+    // `is_boundary`: `at` is known to be the start of a frame. `previous`: the header of the frame before `at`, if it
+    // was readable.
     let (mut at, mut is_boundary, mut previous) = (end.at, true, None::<Header>);
     while let Some(word) = frame::word_at(segment, at) {
         if let Some(range) = ignored.iter().find(|range| range.contains(&at)) {
@@ -78,7 +80,7 @@ fn is_one_write(segment: &[u8], end: &End, ignored: &[Range<usize>]) -> bool {
             if !write.admits_stamp(header.stamp) || !write.admits(segment, &header, previous.as_ref()) {
                 return false;
             }
-            // The body is skipped: a value may contain WAL frames.
+            // Skip the frame's body: a user's value may contain bytes that look like WAL frames.
             (at, is_boundary, previous) = (header.next(), true, Some(header));
         } else if is_boundary && word != 0 {
             // Only a missing sector explains a length word without its record.
@@ -99,13 +101,14 @@ fn is_one_write(segment: &[u8], end: &End, ignored: &[Range<usize>]) -> bool {
     true
 }
 
-/// The frames seen so far of the write that may be torn.
+/// A summary of the frames seen so far in a write that may be torn.
 struct Write<'a> {
     end: &'a End,
-    /// etcd and detcd can take turns on one WAL, so the intact frames do not tell.
+    /// Whether this write's frames carry stamps; `None` before its first frame. Earlier writes do not tell, because
+    /// etcd, which writes no stamps, and detcd can alternate on one WAL.
     is_stamped: Option<bool>,
     has_entry: bool,
-    /// A hard state has ended the entries of this write.
+    /// The write's closing hard state has been seen, so no entry may follow.
     is_closed: bool,
     has_ended: bool,
 }
@@ -117,13 +120,16 @@ impl Write<'_> {
         if is_stamped { stamp.write == self.end.stamp.next_write() } else { stamp == Stamp::default() }
     }
 
-    /// detcd writes `Mark? Entry* State? Mark? State?`. etcd does not fsync a hard state that only raises the commit index,
-    /// so between two fsyncs it writes `State* Entry* State?` or `State* Mark`.
+    /// Whether the frame can come next in this write.
+    ///
+    /// detcd writes `Mark? Entry* State? Mark? State?`. etcd does not fsync a hard state that only raises the commit
+    /// index, so between two fsyncs it writes `State* Entry* State?` or `State* Mark`.
     fn admits(&mut self, segment: &[u8], header: &Header, previous: Option<&Header>) -> bool {
         let is_stamped = self.is_stamped == Some(true);
         let is_in_order = match header.kind {
             Kind::Entry => {
-                // An entry directly after a hard state is the first of its write: lost entries before it were synced.
+                // An entry directly after a hard state is the first entry of its write. If it skips indexes, the
+                // missing entries had been fsynced.
                 let is_first = previous.is_some_and(|previous| previous.kind == Kind::State);
                 let skips = |index| index > self.end.last_index.saturating_add(1);
                 !(self.is_closed || is_first && header.entry_index(segment).is_some_and(skips))
@@ -134,8 +140,8 @@ impl Write<'_> {
         };
         self.has_entry |= header.kind == Kind::Entry;
         self.is_closed |= header.kind == Kind::State && (is_stamped || self.has_entry);
-        // Stamps repeat after seven writes, the start of a write does not. The first write of a segment is synced before
-        // the segment gets its name.
+        // Stamps wrap around after seven writes, so check the write's start offset too. A torn write cannot start at
+        // offset 0: a segment's first write is fsynced before the file gets its final name.
         let starts = self.end.write_start.max(1) as i64..=self.end.at as i64;
         let is_in_place = header.write_start(segment).is_none_or(|start| starts.contains(&start));
         let is_sound = previous.is_none_or(|previous| {

@@ -8,37 +8,40 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
-/// Room for all of a frame but the data of its entry, or for a hard state.
+/// Buffer space to reserve for a hard state frame, or for an entry frame excluding its payload.
 const FRAME_BYTES: usize = 96;
 
-/// The writing end of the log. Everything saved between two calls of `take` is one write to the disk.
+/// Encodes WAL records into a buffer. Everything saved between two calls of `take_write` forms one disk write.
 #[derive(Clone, Debug)]
 pub struct Writer {
     metadata: Vec<u8>,
     state: raftpb::HardState,
-    /// The last entry that a reader can find in the files: the next segment's name promises all up to it to earlier ones.
-    /// Higher than necessary is safe, since segments are only removed later.
+    /// The last entry index that replay can find. The next segment is named after `last_index + 1`. Too high a value is
+    /// safe: it only delays the purging of segments.
     last_index: u64,
-    /// A limit of learners that is saved with the next hard state.
+    /// A learner limit to be saved with the next hard state.
     limit: Option<LearnerLimit>,
     limited_upto: u64,
     segment: SegmentName,
     segment_bytes_max: u64,
-    /// The length of the segment once everything taken so far is written, or the maximum if it is to end early.
+    /// The segment's length once all bytes from `take_write` are written. Raised to `segment_bytes_max` to force an
+    /// early rotation.
     offset: u64,
     crc: u32,
     buffer: Vec<u8>,
-    /// The number of the next write, for [`Stamp`](frame::Stamp); 0 in a replay of a version without stamps.
+    /// The sequence number that is stamped on the frames of the next write. 0 disables stamps, to replay a recording of
+    /// a version without them.
     write: u8,
-    /// The bytes taken so far, in all segments.
+    /// The total bytes returned by `take_write`, across all segments.
     written: u64,
-    /// Something was saved and not taken yet. A segment's head alone is not worth a write.
+    /// The buffer has records for `take_write` to return. A segment header alone does not count: it is not worth a
+    /// write.
     dirty: bool,
     scratch: Vec<u8>,
 }
 
 impl Writer {
-    /// A new log, its first segment's head still to be taken and written.
+    /// Starts a new WAL. The first segment's header is buffered for the first `take_write`.
     pub fn create(metadata: &Metadata, segment_bytes_max: u64) -> Writer {
         let mut writer = Writer {
             metadata: metadata.encode_to_vec(),
@@ -61,7 +64,7 @@ impl Writer {
         writer
     }
 
-    /// Continues a log that was read back. A torn end must be cut from the file first.
+    /// Continues a replayed WAL. The caller must truncate a torn tail first.
     pub fn resume(log: &Replayed, segment_bytes_max: u64) -> Writer {
         let known = log.last_index().max(log.forgotten);
         Writer {
@@ -82,10 +85,10 @@ impl Writer {
         }
     }
 
-    /// The entries come before the hard state, as in etcd.
+    /// Buffers the entries, then the hard state, in the same order as etcd.
     pub fn save(&mut self, entries: &[raftpb::Entry], state: Option<&raftpb::HardState>) {
         self.dirty |= !entries.is_empty() || state.is_some();
-        // A buffer that grows with each entry is copied again and again.
+        // Reserve once, to avoid reallocating the buffer as entries are appended.
         let data: usize = entries.iter().filter_map(|entry| entry.data.as_ref()).map(Bytes::len).sum();
         self.buffer.reserve(data + (entries.len() + 1) * FRAME_BYTES);
         for entry in entries {
@@ -98,8 +101,8 @@ impl Writer {
         }
     }
 
-    /// Notes that the learner addition at entry `upto` was applied under this limit. Call it in the order of the
-    /// entries; limits that the log already has are ignored.
+    /// Records the learner limit that applied to the learner added at index `limit.upto`. Call it in log order; limits
+    /// that the WAL already has are ignored.
     pub fn set_learner_limit(&mut self, limit: LearnerLimit) {
         if limit.upto > self.limited_upto {
             self.limited_upto = limit.upto;
@@ -114,31 +117,32 @@ impl Writer {
         }
     }
 
-    /// Whether a limit is not in the log yet.
+    /// Whether a learner limit is waiting to be written to the WAL.
     pub fn has_unsaved_limit(&self) -> bool {
         self.limit.is_some()
     }
 
-    /// Marks that a checkpoint is on disk. A mark counts only if a hard state saved before it commits its index.
+    /// Buffers the mark which records that a checkpoint is on disk. The mark is valid only if an earlier hard state
+    /// commits its index.
     pub fn mark(&mut self, checkpoint: &walpb::Snapshot) {
         self.message(Kind::Snapshot, checkpoint);
-        // An installed checkpoint may be ahead of all entries here.
+        // A snapshot installed from the leader may be ahead of all local entries.
         self.last_index = self.last_index.max(checkpoint.index);
         self.dirty = true;
     }
 
-    /// Marks that an installed checkpoint replaces this log. With a hard state that commits its index, conflicting
-    /// entries and those after them are dropped. Others stay, and a reader finds them.
+    /// Buffers the mark of a snapshot installed from the leader. Once a hard state commits its index, replay drops the
+    /// entries from the first conflict on, and keeps all other entries.
     pub fn restore(&mut self, checkpoint: &walpb::Snapshot) {
         self.mark(checkpoint);
     }
 
-    /// The bytes saved since this writer began, heads of segments included.
+    /// The total bytes encoded by this writer, including segment headers.
     pub fn written(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
-    /// The bytes saved since the last call, and their segment; none if nothing was saved.
+    /// Takes the bytes saved since the last call, with the segment to append them to. `None` if nothing was saved.
     pub fn take(&mut self) -> Option<(SegmentName, Bytes)> {
         if self.limit.is_some() {
             self.state();
@@ -162,8 +166,8 @@ impl Writer {
         Some((segment, bytes))
     }
 
-    /// Starts the next segment. Its head waits in the buffer for the next save: until then the segment holds nothing
-    /// that the log would miss.
+    /// Starts the next segment. Its header stays in the buffer until the next save, because it holds nothing that
+    /// recovery needs.
     fn cut(&mut self) {
         self.segment = SegmentName { seq: self.segment.seq + 1, first_index: self.last_index + 1 };
         self.offset = 0;
@@ -171,7 +175,7 @@ impl Writer {
         self.state();
     }
 
-    /// Writes as etcd does. Call it before anything is saved.
+    /// Disables write stamps, so the output matches etcd's. Call it before anything is saved.
     #[cfg(test)]
     pub fn without_stamps(mut self) -> Writer {
         self.write = 0;
@@ -183,11 +187,12 @@ impl Writer {
         self
     }
 
-    /// A copy whose checksums do not depend on the entries. For a replay of this member, not for its log.
+    /// Returns a copy whose running checksum does not depend on earlier entries. Only for replaying a recording: its
+    /// output does not continue the real WAL.
     pub fn without_sums(&self) -> Writer {
-        // Most checksums take as many bytes as this one.
+        // As a varint, `u32::MAX` has the same length as most real checksums.
         let mut writer = Writer { crc: u32::MAX, buffer: Vec::new(), limit: None, ..self.clone() };
-        // Between two writes, nothing but the head of a segment waits.
+        // Between two writes, the buffer can hold only a segment header. Encode it again with the new checksum.
         if !self.buffer.is_empty() {
             writer.head();
             writer.state();
@@ -214,7 +219,7 @@ impl Writer {
         self.record(kind);
     }
 
-    /// Saves the content of `scratch`.
+    /// Appends `scratch` to the buffer as one record, and advances the CRC chain.
     fn record(&mut self, kind: Kind) {
         self.crc = frame::chain(self.crc, &self.scratch);
         frame::encode(kind, self.crc, Some(&self.scratch), self.write, &mut self.buffer);

@@ -1,7 +1,8 @@
-//! The work that is left to a turn of a hub.
+//! The work budget that bounds one turn of a watch hub.
 use crate::meter;
 
-/// Counted in changes. Visiting a watcher or handling an input costs as much as visiting a change.
+/// The work that the current turn may still do. Visiting a change, visiting a watcher and handling an input each cost
+/// one unit.
 #[derive(Debug)]
 pub struct Budget(pub usize);
 
@@ -10,13 +11,13 @@ impl Budget {
         self.0 == 0
     }
 
-    /// Accounts for a loop over the hub's own data.
+    /// Deducts `cost`, and reports it to the simulator's work meter. For loops over the hub's own data.
     pub fn spend(&mut self, cost: usize) {
         meter::records(cost);
         self.spend_metered(cost);
     }
 
-    /// Accounts for work that the store has reported to the meter already.
+    /// Deducts `cost` for work that the store has already reported to the simulator's work meter.
     pub fn spend_metered(&mut self, cost: usize) {
         self.0 = self.0.saturating_sub(cost);
     }

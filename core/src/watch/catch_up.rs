@@ -1,5 +1,5 @@
-//! Serves slow watchers from the latest view, round robin. Watchers that read the same slice share its scan and its
-//! encoding, also across streams.
+//! Sends past events to lagging watchers from the latest view, in bounded batches and round robin. Watchers that need
+//! the same batch share its scan and its encoding, even across streams.
 use super::{
     budget::Budget,
     draft,
@@ -20,17 +20,18 @@ use detcd_proto::etcdserverpb::WatchResponse;
 
 #[derive(Debug, Default)]
 pub struct CatchUp {
-    /// The stream served last. The next one comes after it.
+    /// The round-robin cursor: the stream served last.
     last_served: Option<StreamId>,
-    /// An interrupted scan of a large revision, and its watcher. It is finished first, so only one scan holds memory.
+    /// A paused scan of a large revision, and the watcher that it serves. No other scan starts before it finishes, so
+    /// only one scan holds memory.
     scan: Option<(WatcherId, Scan)>,
-    /// Recent slices, each with the first revision after it.
+    /// A cache of recent catch-up batches, each with the first revision after the batch.
     slices: BTreeMap<Query, (Cached, i64)>,
-    /// The keys of `slices`, oldest first.
+    /// The keys of `cached_batches`, oldest first.
     order: VecDeque<Query>,
 }
 
-/// The cache alone does not keep heavy events in memory.
+/// The events of a cached batch. Large batches are referenced weakly, so the cache alone does not keep them in memory.
 #[derive(Debug)]
 enum Cached {
     Light(Events),
@@ -38,7 +39,7 @@ enum Cached {
 }
 
 impl CatchUp {
-    /// The number of scans and cached slices.
+    /// The number of paused scans plus cached batches.
     pub fn len(&self) -> usize {
         usize::from(self.scan.is_some()) + self.slices.len()
     }
@@ -94,13 +95,14 @@ impl Hub {
 
     fn next_slow(&mut self, budget: &mut Budget, sink: &mut impl Sink) -> Option<WatcherId> {
         if let Some((id, scan)) = self.catch_up.scan.take() {
-            // The client may have cancelled the watcher, and used its id again.
+            // The client may have cancelled the watcher and reused its ID, so compare the query too.
             if self.lagging.contains(&id.0) && self.watcher(id).and_then(query).as_ref() == Some(&scan.query)
             {
                 self.catch_up.scan = Some((id, scan));
                 return Some(id);
             }
-            // Deferring the unwanted draft frees its records outside the hub.
+            // The scan is obsolete. Encoding it anyway moves a large result to a worker, so its records are freed
+            // outside the hub.
             draft::of_past(scan.found.changes, &self.config, budget, sink);
         }
         let stream = next_round_robin(&self.lagging, self.catch_up.last_served)?;
@@ -108,7 +110,8 @@ impl Hub {
         Some((stream, self.streams.get(&stream)?.next_lagging()?))
     }
 
-    /// The events of the next slice, and the first revision after it. `None` if the scan needs another turn.
+    /// Returns the events of the next catch-up batch, and the first revision after it. `None` if the scan needs another
+    /// turn.
     fn read_slice(
         &mut self,
         id: WatcherId,
@@ -132,7 +135,7 @@ impl Hub {
         Some((events, until))
     }
 
-    /// Serves a slow watcher, and the following ones of its stream that read the same.
+    /// Sends one batch to a lagging watcher, and to the following watchers of its stream that need the same events.
     fn serve(&mut self, (stream_id, id): WatcherId, budget: &mut Budget, sink: &mut impl Sink) {
         let keyspace = &self.latest.view.keyspace;
         let (revision, compact_revision) = (keyspace.revision(), keyspace.compact_revision());
@@ -155,7 +158,8 @@ impl Hub {
         let then = match slice {
             None => {
                 for id in &watch_ids {
-                    // Revision 0 and no reason, as in etcd: clients read the compaction revision.
+                    // As in etcd, the header revision is 0 and there is no cancel reason: clients read
+                    // `compact_revision`.
                     sink.control(
                         stream_id,
                         WatchResponse { canceled: true, compact_revision, ..response(*id, 0) },
@@ -197,7 +201,7 @@ impl Hub {
     }
 }
 
-/// `None` unless the watcher is slow.
+/// The query for a watcher's next catch-up batch. `None` unless the watcher is lagging.
 fn query(watcher: &Watcher) -> Option<Query> {
     let State::Lagging { next } = watcher.state else { return None };
     Some(Query { from: next, options: watcher.options, range: watcher.range.clone() })

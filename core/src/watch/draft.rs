@@ -1,4 +1,5 @@
-//! The events of one response before they are encoded. The hub encodes a light draft itself, and defers a heavy one.
+//! The events of one watch response before they are encoded. The hub encodes cheap responses inline, and defers
+//! expensive responses to a worker.
 use super::{
     budget::Budget,
     events::{self, Events},
@@ -11,16 +12,16 @@ use crate::{
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 
-/// The number of bytes that cost as much as visiting one change.
+/// Encoding this many bytes costs one unit of the turn's budget, the same as visiting one change.
 const CHANGE_BYTES: usize = 128;
-/// A cold value may be a page fault. This many use up a turn.
+/// Reading a cold (mmapped) value may cause a page fault, so this many cold values use up a turn's budget.
 const COLD_VALUES: usize = 8;
 
-/// Changes of one state update, by their positions.
+/// The subset of a list of changes that goes into one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Selection {
     pub prev_kv: bool,
-    /// Start and end of each run, ascending.
+    /// Half-open index ranges into the list of changes, in ascending order.
     pub runs: Vec<(usize, usize)>,
 }
 
@@ -30,14 +31,16 @@ enum Source {
     Past(Arc<Vec<Change>>),
 }
 
-/// Holds records, and with them mapped files: it must be encoded soon, or belong to a stream that can be cancelled.
+/// Events whose encoding was deferred. Their records pin mmapped files, so the events must be encoded soon, or belong
+/// to a stream that can be cancelled.
 #[derive(Clone, Debug)]
 pub struct Draft {
     source: Source,
     selection: Selection,
-    /// The number of runs that are encoded. The encoded part of the next run is cut off.
+    /// The number of ranges in `selection` that are fully encoded. The start of the next range advances as its events
+    /// are encoded.
     runs_done: usize,
-    /// The estimated length of the encoding.
+    /// The estimated size of the encoded events in bytes.
     size: usize,
     encoded: Vec<u8>,
 }
@@ -57,7 +60,8 @@ impl Selection {
         selected.map(|change| (&change.record, change.prev.as_ref().filter(|_| self.prev_kv)))
     }
 
-    /// Encodes a light selection. For a heavy one, returns the number of events and their estimated size.
+    /// Encodes the selected events if that fits into one turn. Otherwise returns their number and estimated size as the
+    /// error.
     fn encode_if_light(
         &self,
         changes: &[Change],
@@ -85,7 +89,7 @@ impl Selection {
     }
 }
 
-/// The events of some changes of `update`.
+/// Encodes the selected changes of `update` as events, or defers the encoding if it is expensive.
 pub fn of_update(
     update: &Arc<StateUpdate>,
     selection: &Selection,
@@ -99,7 +103,7 @@ pub fn of_update(
     })
 }
 
-/// The events of changes that were read from a view.
+/// Encodes past changes read from a view as events, or defers the encoding if it is expensive.
 pub fn of_past(
     changes: Vec<Change>,
     config: &HubConfig,
@@ -117,7 +121,7 @@ impl Draft {
         Draft { source, selection, runs_done: 0, size, encoded: Vec::new() }
     }
 
-    /// The number of events that are left, and the estimated length of all.
+    /// Returns the number of events still to encode, and the estimated size of all events in bytes.
     pub fn extent(&self) -> (usize, usize) {
         (self.selection.runs.iter().map(|(start, end)| end - start).sum(), self.size)
     }
@@ -127,12 +131,12 @@ impl Draft {
         Some((record, prev.as_ref().filter(|_| self.selection.prev_kv)))
     }
 
-    /// The length of the next event. Reads no value.
+    /// The encoded length of the next event. Does not read the value's bytes.
     pub fn next_len(&self) -> Option<usize> {
         self.peek().map(|(record, prev)| events::encoded_len(record, prev))
     }
 
-    /// Passes the next event, and appends it `into` a buffer if there is one. False after the last event.
+    /// Consumes the next event, and encodes it if a buffer is given. Returns false if no event is left.
     pub fn advance(&mut self, into: Option<&mut Vec<u8>>) -> bool {
         let Some((record, prev)) = self.peek() else { return false };
         if let Some(into) = into {
@@ -145,7 +149,8 @@ impl Draft {
         true
     }
 
-    /// Encodes the next events, and returns all of them after the last. Reading cold values may wait for the disk.
+    /// Encodes a bounded number of events. Returns the whole encoding once the last event is done. May block on page
+    /// faults for cold values.
     pub fn encode_slice(&mut self, limits: &Limits) -> Option<Bytes> {
         // The estimate is extrapolated from the first events, and may be too large to allocate.
         self.encoded.try_reserve_exact(core::mem::take(&mut self.size)).ok();
@@ -155,7 +160,7 @@ impl Draft {
         self.peek().is_none().then(|| core::mem::take(&mut self.encoded).into())
     }
 
-    /// Appends a slice of events, which ends when it has reached `bytes`.
+    /// Appends events to `into` until it has grown by `bytes`, or `watch_fan_out_changes` events are encoded.
     pub fn encode_into(&mut self, into: &mut Vec<u8>, bytes: usize, limits: &Limits) {
         let (begun, mut visited) = (into.len(), 0);
         while visited < limits.watch_fan_out_changes && into.len() - begun < bytes && self.advance(Some(into))

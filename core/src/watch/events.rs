@@ -1,4 +1,4 @@
-//! Encoded events, which all watchers that receive the same events share.
+//! Protobuf-encoded watch events. Watchers that receive the same events share one encoding.
 use crate::store::{EncodedKv, Record, field_len};
 use alloc::{
     sync::{Arc, Weak},
@@ -11,24 +11,26 @@ use core::{
 };
 use prost::encoding::encode_varint;
 
-/// `WatchResponse.events`: the last field of a response, so its bytes can follow those of any other fields.
+/// The protobuf tag of `WatchResponse.events`. It is the last field, so encoded events can be appended to the other
+/// encoded fields.
 const EVENTS: u8 = 11 << 3 | 2;
-/// `Event.type` of a deletion. That of a put is 0, which is left out.
+/// The encoded `Event.type` field of a deletion. A put has the default type 0, which protobuf omits.
 const DELETE: [u8; 2] = [1 << 3, 1];
 const KV: u8 = 2;
 const PREV_KV: u8 = 3;
 
-/// The result of a [`Draft`](super::Draft) that is encoded outside the hub.
+/// A handle to [`UnencodedEvents`](super::UnencodedEvents) that are being encoded outside the hub.
 pub trait Deferred: Debug + Send + Sync {
-    /// `None` if the member stopped before the encoding was complete.
+    /// Polls for the encoded events. Yields `None` if the member stopped before the encoding was complete.
     fn poll_encoded(&self, cx: &mut Context<'_>) -> Poll<Option<Bytes>>;
-    /// The events, if they are too large to be encoded at once: each stream encodes them while its client reads.
+    /// Returns the unencoded events if they are too large for one buffer. Each stream then encodes them incrementally
+    /// as its client reads.
     fn streamed(&self) -> Option<&super::Draft> {
         None
     }
 }
 
-/// The events of a response. Cloning shares them.
+/// The events of a watch response. Clones share the encoded bytes.
 #[derive(Clone, Debug)]
 pub struct Events {
     body: Body,
@@ -42,7 +44,7 @@ enum Body {
     Deferred(Arc<dyn Deferred>),
 }
 
-/// Finds deferred events as long as an outbox or a connection holds them.
+/// A weak reference to deferred events. It can be upgraded while an outbox or a connection still holds the events.
 #[derive(Debug)]
 pub struct WeakEvents {
     deferred: Weak<dyn Deferred>,
@@ -50,7 +52,7 @@ pub struct WeakEvents {
     size: usize,
 }
 
-/// Keeps [`WeakEvents`] alive while the bytes wait in a connection.
+/// Keeps [`WeakEvents`] upgradable while the encoded bytes are queued in a connection.
 struct InFlight {
     bytes: Bytes,
     _deferred: Arc<dyn Deferred>,
@@ -101,12 +103,13 @@ impl Events {
         }
     }
 
-    /// See [`Deferred::streamed`].
+    /// Returns the unencoded events if the stream must encode them incrementally. See
+    /// [`DeferredEncoding::events_to_stream`].
     pub fn streamed(&self) -> Option<&super::Draft> {
         if let Body::Deferred(deferred) = &self.body { deferred.streamed() } else { None }
     }
 
-    /// Whether both are one encoding, not just equal ones.
+    /// Whether `self` and `other` point to the same encoding. Compares pointers, not contents.
     pub fn is_shared_with(&self, other: &Events) -> bool {
         match (&self.body, &other.body) {
             (Body::Encoded(a), Body::Encoded(b)) => core::ptr::eq(&raw const a[..], &raw const b[..]),
@@ -115,7 +118,7 @@ impl Events {
         }
     }
 
-    /// `None` unless the events are deferred.
+    /// Returns a weak reference to deferred events, or `None` for events that were encoded inline.
     pub(super) fn downgrade(&self) -> Option<WeakEvents> {
         let Body::Deferred(deferred) = &self.body else { return None };
         Some(WeakEvents { deferred: Arc::downgrade(deferred), len: self.len, size: self.size })
@@ -128,14 +131,14 @@ impl WeakEvents {
     }
 }
 
-/// The length that [`encode`] appends. Reads no value.
+/// The number of bytes that [`encode`] appends for this event. Does not read the value's bytes.
 pub fn encoded_len(record: &Record, prev: Option<&Record>) -> usize {
     let kind = if record.is_tombstone() { DELETE.len() } else { 0 };
     let pair = |record: &Record| field_len(record.encoded_len(false));
     field_len(kind + pair(record) + prev.map_or(0, pair))
 }
 
-/// Appends one event.
+/// Appends one event, encoded as an element of `WatchResponse.events`.
 pub fn encode(record: &Record, prev: Option<&Record>, into: &mut Vec<u8>) {
     let kv = EncodedKv::new(record, false);
     let prev = prev.map(|prev| EncodedKv::new(prev, false));

@@ -1,5 +1,5 @@
-//! Sends the changes of a state update to the synced watchers, in slices. Each revision is first matched against the
-//! watched ranges, and then delivered to their watchers in batches.
+//! Sends the changes of a state update to the synced watchers, over several turns if needed. Each revision is first
+//! matched against the watched ranges, and then delivered to their watchers in batches.
 use super::{
     budget::Budget,
     draft::{self, Selection},
@@ -14,30 +14,33 @@ use super::{
 use crate::{SeededBug, StateUpdate};
 use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
 
-/// The progress through the hub's latest update.
+/// The resumable state of delivering the hub's latest update to the synced watchers.
 #[derive(Debug, Default)]
 pub struct FanOut {
     matching: Matching,
-    /// The revision that is matched and being delivered.
+    /// The revision being delivered. `None` while its changes are still being matched.
     revision: Option<i64>,
-    /// The last watcher of the first matched range that has been in a batch.
+    /// If the last batch filled up within a range: the watcher after which the next batch resumes.
     last_batched: Option<WatcherId>,
-    /// The watchers of the batch that are not served yet, descending, each with its position in `Encodings::groups`.
+    /// The watchers still to serve in this batch, in descending order, each with its index into
+    /// `EncodingCache::groups`.
     batch: Vec<(WatcherId, usize)>,
     encodings: Encodings,
 }
 
-/// Encodes each selection of a revision once.
+/// Caches the encoded events of the current revision, so that each distinct response is encoded once.
 #[derive(Debug, Default)]
 struct Encodings {
-    /// The ranges of the batch, with the events for the options that have been seen.
+    /// For each watched range in the batch: its matched changes, and their encoding for each set of watch options seen
+    /// so far.
     groups: Vec<(Matched, Vec<(Options, Events)>)>,
-    /// Different ranges often contain the same changes.
+    /// Encodings shared across watched ranges, because different ranges often match the same changes.
     by_selection: BTreeMap<Selection, Events>,
 }
 
 impl FanOut {
-    /// Takes the next watchers of the matched ranges, so that those of one stream can share replies.
+    /// Fills the batch with the next watchers of the matched ranges. It is sorted, so that watchers of one stream are
+    /// adjacent and can share replies.
     fn fill_batch(&mut self, index: &mut Index, batch_max: usize, budget: &mut Budget) {
         let groups = &mut self.encodings.groups;
         groups.clear();
@@ -78,12 +81,13 @@ impl Encodings {
         if let Some(at) = known.iter().position(|(other, _)| *other == options) {
             return &known[at].1;
         }
-        // Bounded by the operations of a transaction, not by the keys that they change.
+        // This cost is bounded by the number of operations in a transaction, not by the number of keys that they
+        // change.
         budget.spend(matched.runs.len());
         let runs = matched.runs.iter().filter(|run| options.wants(update.changes[run.start].is_delete()));
         let mut selection =
             Selection { prev_kv: options.prev_kv, runs: runs.map(|run| (run.start, run.end)).collect() };
-        // With the bug, all watchers get what the first one asked for.
+        // Seeded bug: all watchers get the first watcher's encoding, whatever their `prev_kv` option.
         let is_foreign = config.bugs.has(SeededBug::ForeignEncoding);
         let foreign = is_foreign.then(|| Selection { prev_kv: !options.prev_kv, ..selection.clone() });
         if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
@@ -99,7 +103,7 @@ impl Encodings {
 }
 
 impl Hub {
-    /// Continues a fan-out. True when it is done.
+    /// Continues a fan-out until the budget is spent. Returns true when the whole update is delivered.
     pub(super) fn fan_out(&mut self, job: &mut FanOut, budget: &mut Budget, sink: &mut impl Sink) -> bool {
         loop {
             if job.batch.is_empty() && job.matching.matched.is_empty() && job.revision.take().is_some() {
@@ -138,7 +142,7 @@ impl Hub {
             && let Some(((_, id), group)) = job.batch.pop_if(|((of, _), _)| *of == stream_id)
         {
             budget.spend(1);
-            // Often all watchers of a stream are due, so the next one needs no lookup.
+            // The batch often has every watcher of the stream, so try the iterator's next watcher before a map lookup.
             let watcher = match following.next() {
                 Some((next, watcher)) if *next == id => watcher,
                 _ => {

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, etcdserverpb::WatchResponse};
 
-/// Fragments below `bytes_max`, unless a single event is larger; all but the last say that more follow. As in etcd, a
-/// response stays whole if it fits or has a single event.
+/// Splits `response` into fragments smaller than `bytes_max`, unless a single event is larger. All but the last have
+/// the `fragment` flag. As in etcd, a response stays whole if it fits or has a single event.
 pub fn split(response: WatchResponse, bytes_max: usize, bugs: SeededBugs) -> Vec<WatchResponse> {
     let mut whole = response;
     let events = core::mem::take(&mut whole.events);
-    // With the element's tag and length.
+    // An event's size includes its protobuf tag and length prefix.
     let len = |len| 1 + prost::length_delimiter_len(len) + len;
     let lens: Vec<usize> = events.iter().map(|event| len(event.encoded_len())).collect();
     let groups = event_groups(&lens, whole.encoded_len(), bytes_max);
@@ -24,7 +24,8 @@ pub fn split(response: WatchResponse, bytes_max: usize, bugs: SeededBugs) -> Vec
     groups.into_iter().enumerate().map(fragment).collect()
 }
 
-/// The events of each fragment, by the lengths of all events and that of the other fields. There is at least one.
+/// Returns the range of event indexes for each fragment; always at least one range. `header_len` is the encoded length
+/// of the response without events.
 fn event_groups(lens: &[usize], head_len: usize, bytes_max: usize) -> Vec<Range<usize>> {
     let fits = head_len + lens.iter().sum::<usize>() < bytes_max;
     let mut groups = Vec::new();
@@ -40,8 +41,8 @@ fn event_groups(lens: &[usize], head_len: usize, bytes_max: usize) -> Vec<Range<
     groups
 }
 
-/// Cuts the next fragment off encoded events, where [`split`] would. Returns its events, and whether it is marked as a
-/// fragment. `head_len`: the length of the other fields.
+/// Splits the next fragment off encoded events, at the same boundary as [`split_into_fragments`]. Returns its events
+/// and its `fragment` flag. `header_len` is the encoded length of the response without events.
 pub fn next_fragment(rest: &mut Bytes, head_len: usize, bytes_max: usize, bugs: SeededBugs) -> (Bytes, bool) {
     let mut end = if head_len + rest.len() < bytes_max { rest.len() } else { 0 };
     while let Some(mut after_tag) = rest.get(end + 1..) {

@@ -1,4 +1,4 @@
-//! The hub: streams, their watchers, and the order and budget of its work.
+//! The watch hub owns streams and their watchers, and schedules their work within a budget per turn.
 use super::{
     budget::Budget,
     catch_up::CatchUp,
@@ -20,13 +20,13 @@ use alloc::{
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse, watch_request::RequestUnion};
 
-/// Why a watcher is refused, in etcd's words.
+/// etcd's cancel reasons for a rejected create request.
 pub const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 pub const ID_TAKEN: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
 /// Shorter progress intervals are raised to this.
 const PROGRESS_INTERVAL_MIN: Span = Span::millis(100);
-/// Streams that require a leader end after this many election timeouts without one.
+/// Streams that require a leader are closed after this many election timeouts without a leader.
 const LEADERLESS_TIMEOUTS: u64 = 3;
 
 /// Work that can take several turns. Nothing else happens until it is done, so no reply can overtake its events.
@@ -41,10 +41,10 @@ pub struct Hub {
     pub(super) latest: Arc<StateUpdate>,
     pub(super) streams: BTreeMap<StreamId, Stream>,
     pub(super) index: Index,
-    /// Streams with slow watchers that are not full.
+    /// Streams that have lagging watchers and can accept a reply.
     pub(super) lagging: BTreeSet<StreamId>,
     pub(super) catch_up: CatchUp,
-    /// The number of watchers, and that of the slow ones.
+    /// The number of watchers in all streams, including the lagging watchers.
     watchers: usize,
     pub(super) slow: usize,
     pub(super) config: HubConfig,
@@ -59,7 +59,7 @@ pub struct Hub {
 impl Hub {
     pub fn new(latest: Arc<StateUpdate>, config: HubConfig, mut rng: Rng, now: Moment) -> Hub {
         let interval = config.progress_interval.max(PROGRESS_INTERVAL_MIN);
-        // Up to a tenth longer, so that members started together do not notify together.
+        // Add up to 10% jitter, so that members started together do not send progress notifications together.
         let progress_interval = rng.span(interval, Span(interval.0 / 10));
         Hub {
             latest,
@@ -82,8 +82,8 @@ impl Hub {
         self.watchers
     }
 
-    /// Whether earlier inputs are unfinished. The caller holds back new inputs meanwhile: that bounds the hub's queue, and
-    /// lets slow watchers and timers have their turn.
+    /// Whether earlier inputs are unfinished. The caller holds back new inputs meanwhile, which bounds the hub's queue
+    /// and keeps lagging watchers and timers from starving.
     pub fn is_busy(&self) -> bool {
         self.job.is_some() || !self.waiting.is_empty()
     }
@@ -95,7 +95,7 @@ impl Hub {
     /// The lengths of all collections and the counts of watchers, by name. All are 0 once every stream is closed and the
     /// hub is not busy.
     pub fn sizes(&self) -> impl Iterator<Item = (&'static str, usize)> {
-        // Names every field, so that a new one does not compile before it is measured or left out here.
+        // Destructure exhaustively, so that a new field fails to compile until it is measured or ignored here.
         let Hub {
             streams,
             index,
@@ -153,7 +153,7 @@ impl Hub {
         }
     }
 
-    /// Continues the job. True if none is left.
+    /// Continues the current job until the budget is spent. Returns true if no job is left.
     fn work(&mut self, now: Moment, budget: &mut Budget, sink: &mut impl Sink) -> bool {
         let Some(mut job) = self.job.take() else { return true };
         let is_done = match &mut job {
@@ -166,7 +166,7 @@ impl Hub {
         is_done
     }
 
-    /// Starts the job of a timer that has expired. False if there is none.
+    /// Starts the job for an expired no-leader or progress timer. Returns false if no job was started.
     fn start_due(&mut self, now: Moment, sink: &mut impl Sink) -> bool {
         if let Some(&stream) = self.require_leader.first()
             && self.leaderless_end().is_some_and(|end| end <= now)
@@ -232,12 +232,12 @@ impl Hub {
         if is_jump {
             self.job = Some(Job::Sweep(Sweep::jump(before.revision())));
         } else if self.watchers > self.slow && !self.latest.changes.is_empty() {
-            // Slow watchers read the changes from the view.
+            // Only synced watchers need a fan-out; lagging watchers read the changes from the view.
             self.job = Some(Job::FanOut(FanOut::default()));
         }
     }
 
-    /// A synced watcher becomes slow, and will read from revision `next` on.
+    /// Moves a synced watcher to the lagging set. It will catch up from revision `next`.
     pub(super) fn fall_behind(&mut self, (stream_id, id): WatcherId, next: i64) {
         let stream = self.streams.get_mut(&stream_id).expect("a synced watcher's stream is open");
         let watcher = stream.watchers.get_mut(&id).expect("a synced watcher is known");
@@ -295,7 +295,7 @@ impl Hub {
     fn cancel(&mut self, stream_id: StreamId, id: i64, sink: &mut impl Sink) {
         let revision = self.latest.view.keyspace.revision();
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
-        // etcd does not answer for an unknown id.
+        // etcd sends no response for an unknown watch ID.
         let Some(watcher) = stream.remove(id) else { return };
         stream.schedule(stream_id, &mut self.lagging);
         self.forget((stream_id, id), &watcher);
@@ -320,7 +320,7 @@ impl Hub {
         }
     }
 
-    /// Answers only if the revision is true for every watcher of the stream at once.
+    /// Responds to a progress request only if every watcher of the stream has caught up to the current revision.
     fn progress_request(&mut self, stream_id: StreamId, sink: &mut impl Sink) {
         let revision = self.latest.view.keyspace.revision();
         let Some(stream) = self.streams.get(&stream_id) else { return };
@@ -332,7 +332,7 @@ impl Hub {
     }
 }
 
-/// The start of the watched range: an empty key means the smallest one.
+/// The first key of the watched range. An empty key means the smallest key, `\0`.
 pub fn key_of(request: &WatchCreateRequest) -> Bytes {
     if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() }
 }

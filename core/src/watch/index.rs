@@ -1,11 +1,11 @@
-//! The synced watchers, grouped by their range. Finding the ranges of a key does not visit the other ranges.
+//! An index of the synced watchers by key range. A lookup by key visits only the ranges that contain the key.
 use super::{interface::WatcherId, intervals::Intervals};
 use crate::{KeyRange, Rng};
 use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use core::ops::Bound::{Excluded, Unbounded};
 
-/// A set takes ten times the memory of one watcher, and most ranges have only one.
+/// The watchers of one range. Most ranges have a single watcher, which takes a tenth of the memory of a set.
 #[derive(Debug)]
 enum Watchers {
     One(WatcherId),
@@ -16,7 +16,7 @@ enum Watchers {
 pub struct Index {
     keys: BTreeMap<Bytes, Watchers>,
     intervals: Intervals<Watchers>,
-    /// Balances `intervals`.
+    /// Draws the treap priorities that keep `intervals` balanced.
     rng: Rng,
 }
 
@@ -65,12 +65,12 @@ impl Index {
         [("index.keys", keys.len()), ("index.intervals", intervals.len())]
     }
 
-    /// The range of exactly this key, if it is watched.
+    /// The single-key range for `key`, if it is watched.
     pub fn single(&self, key: &[u8]) -> Option<KeyRange> {
         self.keys.get_key_value(key).map(|(key, _)| KeyRange::single(key.clone()))
     }
 
-    /// See [`Intervals::first_containing`].
+    /// The first watched interval that contains `key` and is not skipped. See [`IntervalTree::first_containing`].
     pub fn first_interval(&self, key: &[u8], is_skipped: impl Fn(&KeyRange) -> bool) -> Option<&KeyRange> {
         self.intervals.first_containing(key, is_skipped)
     }

@@ -8,7 +8,7 @@ use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
-/// A watcher is named by its stream and its watch id.
+/// Identifies a watcher by its stream and its watch ID.
 pub(super) type WatcherId = (StreamId, i64);
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub enum HubInput {
     StateUpdate(Arc<StateUpdate>),
     /// The newest state, in place of updates that the hub was too slow for. Watchers catch up from its view.
     Skipped(Arc<StateUpdate>),
-    /// A new stream. With `require_leader` it ends after some time without a leader.
+    /// A client opened a stream. With `require_leader`, the hub closes the stream after some time without a leader.
     Open {
         stream: StreamId,
         require_leader: bool,
@@ -25,7 +25,7 @@ pub enum HubInput {
         stream: StreamId,
         request: WatchRequest,
     },
-    /// A create request that was rejected before it came here.
+    /// The driver rejected a create request. The hub only sends the error response.
     Refused {
         stream: StreamId,
         error: ClientError,
@@ -34,7 +34,7 @@ pub enum HubInput {
     Room {
         stream: StreamId,
     },
-    /// The client has left.
+    /// The client has closed the stream or disconnected.
     Close {
         stream: StreamId,
     },
@@ -43,16 +43,18 @@ pub enum HubInput {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamEnd(pub ClientError);
 
-/// Receives the replies and fills in cluster, member and term.
+/// Receives the hub's responses, and fills in the cluster ID, member ID and term of their headers.
 pub trait Sink {
-    /// Sends the same events to several watchers of a stream, or a progress notification, which has none. An error has
-    /// the watchers that were not served, because the stream is full; `Room` follows.
+    /// Sends the same events, or a progress notification without events, to several watchers of a stream. If the stream
+    /// is full, the error lists the watchers that were not served, and `HubInput::Writable` follows later.
     fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply>;
-    /// Sends the reply to a client's request. There is always space: clients send no more requests than that.
+    /// Sends the response to a client's request. This cannot fail: a stream has no more requests outstanding than it
+    /// has space for responses.
     fn control(&mut self, stream: StreamId, response: WatchResponse);
-    /// Starts to encode events that are too heavy for a turn. Replies keep their order: a stream waits for the result.
+    /// Starts encoding events that are too expensive for one turn. The stream waits for the result, so its replies stay
+    /// in order.
     fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred>;
-    /// Ends the stream.
+    /// Closes the stream with an error.
     fn end(&mut self, stream: StreamId, end: StreamEnd);
 }
 
@@ -61,7 +63,7 @@ pub struct HubConfig {
     /// The interval of progress notifications to idle watchers.
     pub progress_interval: Span,
     pub election_timeout: Span,
-    /// The maximum of changes read per turn for slow watchers, unless `Limits::watch_fan_out_changes` is lower.
+    /// The maximum number of changes read per turn for lagging watchers. `Limits::watch_fan_out_changes` also caps it.
     pub slice_changes_max: usize,
     pub limits: Limits,
     pub bugs: SeededBugs,

@@ -1,10 +1,10 @@
-//! An interval tree: a treap ordered by the start of each range, in which a node knows the highest end below it
+//! An interval tree: a treap ordered by range start, in which each node stores the highest range end of its subtree
 //! (Cormen et al., Introduction to Algorithms, §14.3).
 use crate::{KeyRange, key::End};
 use alloc::boxed::Box;
 use core::cmp::Ordering;
 
-/// Maps ranges that are not single keys to values.
+/// A map from key ranges to values. Single-key ranges are not stored here.
 #[derive(Debug)]
 pub struct Intervals<V> {
     root: Link<V>,
@@ -17,9 +17,9 @@ type Link<V> = Option<Box<Node<V>>>;
 struct Node<V> {
     range: KeyRange,
     value: V,
-    /// Not below the priorities of the children.
+    /// The treap's heap invariant: a node's priority is at least as high as its children's.
     priority: u64,
-    /// The highest end in this subtree.
+    /// The highest range end in this subtree.
     reach: End,
     left: Link<V>,
     right: Link<V>,
@@ -87,7 +87,7 @@ fn ends_after(end: &End, key: &[u8]) -> bool {
     !matches!(end, End::Before(end) if end[..] <= *key)
 }
 
-/// The ranges for which `is_left` holds, and the rest.
+/// Splits a treap in two: the ranges for which `is_left` holds, and the remaining ranges.
 fn split<V>(link: Link<V>, is_left: &impl Fn(&KeyRange) -> bool) -> (Link<V>, Link<V>) {
     let Some(mut node) = link else { return (None, None) };
     if is_left(&node.range) {
@@ -101,7 +101,7 @@ fn split<V>(link: Link<V>, is_left: &impl Fn(&KeyRange) -> bool) -> (Link<V>, Li
     }
 }
 
-/// All ranges of `left` come before those of `right`.
+/// Merges two treaps. Every range in `left` must sort before every range in `right`.
 fn join<V>(left: Link<V>, right: Link<V>) -> Link<V> {
     match (left, right) {
         (Some(mut left), Some(right)) if left.priority >= right.priority => {

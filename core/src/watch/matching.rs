@@ -1,16 +1,17 @@
-//! Finds the changes of one revision that each watched range contains, in slices.
+//! Matches the changes of one revision against the watched ranges, over several turns if needed.
 //!
-//! A revision consists of *runs*: consecutive puts, or deletions, with ascending keys. A deleted range is one run. A
-//! watched range contains a contiguous part of a run, so it is found once per run, not once per change.
+//! A revision consists of *runs*: consecutive puts, or consecutive deletions, with ascending keys. A range deletion is
+//! one run. A watched range covers a contiguous part of a run, so the range is looked up once per run, not once per
+//! change.
 use super::{budget::Budget, index::Index};
 use crate::{KeyRange, SeededBug, SeededBugs, store::Change};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::ops::Range;
 
-/// The parts of runs that one watched range contains.
+/// The changes of one revision that fall into one watched range.
 #[derive(Clone, Debug, Default)]
 pub struct Matched {
-    /// Ascending positions in the state update.
+    /// Ascending index ranges into the state update's changes.
     pub runs: Vec<Range<usize>>,
     pub has_put: bool,
     pub has_delete: bool,
@@ -18,21 +19,21 @@ pub struct Matched {
 
 #[derive(Debug, Default)]
 pub struct Matching {
-    /// The part of the current run that has been measured.
+    /// The indexes of the current run of changes. The end grows until `is_run_end_known` is set.
     run: Range<usize>,
     is_measured: bool,
-    /// The next change to look up.
+    /// The index of the next change to look up.
     at: usize,
-    /// The interval that was found last for that change.
+    /// The last watched interval found for the change at `change_index`. The lookup resumes after it.
     last_found: Option<KeyRange>,
     pub matched: BTreeMap<KeyRange, Matched>,
 }
 
 impl Matching {
-    /// Continues with the current revision. Returns its number once all its changes are in `matched`.
+    /// Continues matching the current revision. Returns the revision once all its changes are in `matched`.
     ///
     /// # Panics
-    /// If [`Matching::is_done`].
+    /// If [`RangeMatcher::is_done`].
     pub fn advance(
         &mut self,
         changes: &[Change],
@@ -64,7 +65,8 @@ impl Matching {
         self.at == changes.len()
     }
 
-    /// Finds one more range whose part of the run begins at the current change, or moves to the next change.
+    /// Records the next watched range whose first match in this run is the current change, or moves on to the next
+    /// change.
     fn look_up(&mut self, changes: &[Change], index: &Index, bugs: SeededBugs) {
         let (at, change) = (self.at, &changes[self.at]);
         let key = change.record.key();

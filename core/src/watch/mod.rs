@@ -1,13 +1,15 @@
-//! Watches: which client receives which events, decided without I/O. The replica does not know its watchers.
+//! Watches: decides, without I/O, which client receives which events. The replica does not know its watchers.
 //!
-//! A *synced* watcher receives each state update's events (`matching`, `fan_out`). A *lagging* (slow) one reads the past
-//! from the latest [`View`](crate::View) (`scan`, `catch_up`) until it is synced again, or cancelled because compaction
-//! has passed it. A stream that is full makes only its own watchers lag (`Hub::deliver`).
+//! A *synced* watcher receives each state update's events (`matching`, `fan_out`). A *lagging* (slow) watcher reads
+//! past revisions from the latest [`View`](crate::View) (`scan`, `catch_up`) until it is synced again, or is cancelled
+//! because its next revision was compacted. Backpressure from a full stream makes only that stream's watchers lag
+//! (`Hub::deliver`).
 //!
-//! A turn has a `budget`, and larger work continues in the next turn. Heavy events are encoded outside the hub (`draft`).
+//! Each turn has a `budget`; larger work continues in the next turn. Expensive responses are encoded outside the hub
+//! (`draft`).
 //!
-//! Progress notifications are sent here too, so they cannot overtake events. Authorisation of create requests and the
-//! streams themselves are the driver's.
+//! The hub also sends progress notifications, so they cannot overtake events. The driver authorizes create requests and
+//! owns the streams.
 mod budget;
 mod catch_up;
 mod draft;

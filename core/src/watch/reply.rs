@@ -1,13 +1,13 @@
-//! Watch responses, with only the revision in their header.
+//! Builds watch responses. Only the revision is set in their header; the driver fills in the other fields.
 use super::events::Events;
 use alloc::{string::String, vec::Vec};
 use detcd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
-/// The same events for several watchers of one stream: each gets a response of its own.
+/// The same events for several watchers of one stream. Each watcher gets a separate response.
 #[derive(Clone, Debug)]
 pub struct SharedReply {
     pub watch_ids: Vec<i64>,
-    /// The header's revision.
+    /// The revision for the response header.
     pub revision: i64,
     pub events: Events,
     /// A response that is too large for one message may be split into fragments.
@@ -19,7 +19,7 @@ pub fn response(watch_id: i64, revision: i64) -> WatchResponse {
     WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
 }
 
-/// The answer to a create request that creates no watcher.
+/// The response to a rejected create request.
 pub fn rejected(revision: i64, cancel_reason: String) -> WatchResponse {
     WatchResponse { created: true, canceled: true, cancel_reason, ..response(-1, revision) }
 }

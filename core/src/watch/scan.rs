@@ -1,5 +1,5 @@
-//! Reads one slice of the past for slow watchers: whole revisions that fit into a turn, or one large revision over
-//! several turns.
+//! Reads one catch-up batch for lagging watchers: as many whole revisions as fit into a turn, or one large revision
+//! over several turns.
 use super::{budget::Budget, events, watcher::Options};
 use crate::{
     KeyRange, Limits,
@@ -7,7 +7,7 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// The changes that a slow watcher reads next.
+/// Selects the changes that a lagging watcher needs next.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Query {
     pub from: i64,
@@ -18,7 +18,7 @@ pub struct Query {
 #[derive(Debug)]
 pub struct Scan {
     pub query: Query,
-    /// A view of its own, so that a compaction between two turns cannot change the result.
+    /// The scan keeps its own immutable keyspace, so that a compaction between two turns cannot change the result.
     keyspace: Keyspace,
     /// The main and sub-revision at which an interrupted scan continues.
     resume_at: Option<(i64, i64)>,
@@ -37,7 +37,7 @@ impl Scan {
         Scan { query, keyspace, resume_at: None, found: Found::default() }
     }
 
-    /// Visits up to `changes_max` changes. Once the slice is complete, returns the first revision after it.
+    /// Visits up to `changes_max` changes. Once the batch is complete, returns the first revision after it.
     pub fn advance(&mut self, changes_max: usize, limits: &Limits, budget: &mut Budget) -> Option<i64> {
         let Scan { query, keyspace, resume_at, found } = self;
         let log = keyspace.log_from(resume_at.unwrap_or((query.from, i64::MIN)));
@@ -62,7 +62,7 @@ impl Scan {
     }
 }
 
-/// One step of a [`Scan`].
+/// The state borrowed for one call of [`HistoryScan::advance`].
 struct Reader<'a> {
     query: &'a Query,
     keyspace: &'a Keyspace,
@@ -74,7 +74,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// `changes` are in the order of their revisions, and include all of the range.
+    /// Adds matching changes to the batch. `changes` must be sorted by revision, and include every change in the
+    /// queried key range.
     fn read(&mut self, changes: impl Iterator<Item = &'a Record>) -> Option<i64> {
         let Found { changes: found, revisions, bytes } = &mut *self.found;
         let Query { from, options, range } = self.query;
@@ -92,7 +93,8 @@ impl<'a> Reader<'a> {
                 return None;
             }
             if is_spent {
-                // A large revision gets a slice of its own, which watchers share wherever they began.
+                // End the batch before this unfinished revision. A large revision then forms a separate batch, which
+                // watchers can share whatever their start revision.
                 found.truncate(found.partition_point(|change| change.record.mod_revision() < revision));
                 return Some(revision);
             }

@@ -9,16 +9,16 @@ use core::ops::Bound::{Excluded, Unbounded};
 #[derive(Debug, Default)]
 pub struct Stream {
     pub watchers: BTreeMap<i64, Watcher>,
-    /// The slow watchers.
+    /// The IDs of the lagging watchers.
     pub lagging: BTreeSet<i64>,
-    /// Start revision and id of the watchers that were created before their start revision.
+    /// The start revision and ID of each watcher that was created with a future start revision.
     pub future_starts: BTreeSet<(i64, i64)>,
     /// The number of watchers that a compaction has cancelled.
     pub compacted: usize,
-    /// The slow watcher served last. The next one comes after it.
+    /// The round-robin cursor: the lagging watcher served last.
     pub last_served: Option<i64>,
     pub next_id: i64,
-    /// The stream refused a reply and has not asked for more since.
+    /// The stream refused a reply, and has not become writable since.
     pub full: bool,
 }
 
@@ -27,7 +27,8 @@ impl Stream {
         next_round_robin(&self.lagging, self.last_served)
     }
 
-    /// Enters the stream among those that can be served, or removes it.
+    /// Adds the stream to the hub's catch-up set if it has lagging watchers and is not full. Otherwise removes it from
+    /// that set.
     pub fn schedule(&self, id: StreamId, lagging: &mut BTreeSet<StreamId>) {
         if self.full || self.lagging.is_empty() {
             lagging.remove(&id);
@@ -36,7 +37,7 @@ impl Stream {
         }
     }
 
-    /// Whether [`Watcher::is_current`] holds for every watcher.
+    /// Whether [`Watcher::is_caught_up`] holds for every watcher of the stream.
     pub fn is_current(&self, revision: i64) -> bool {
         self.lagging.is_empty()
             && self.compacted == 0

@@ -1,4 +1,5 @@
-//! Jobs that visit many watchers: after a jump of the state, for progress notifications, and when a stream closes.
+//! Resumable jobs that visit many watchers: after the state skips revisions, for progress notifications, and when a
+//! stream closes.
 use super::{
     budget::Budget,
     events::Events,
@@ -13,12 +14,12 @@ use alloc::vec::Vec;
 
 #[derive(Debug)]
 pub enum Sweep {
-    /// The state jumped from revision `before` without single changes, as after an installed snapshot. Synced watchers
-    /// catch up from the view; those that start at a later revision keep waiting.
+    /// The state advanced from `previous_revision` without a list of changes, as after an installed snapshot. Synced
+    /// watchers must catch up from the view, unless their start revision is still in the future.
     Jump { before: i64, next: WatcherId },
-    /// Notifies idle watchers.
+    /// Sends progress notifications to idle watchers.
     Progress { next: WatcherId },
-    /// Forgets the watchers of a closed stream.
+    /// Unregisters the watchers of a closed stream.
     Close { id: StreamId, stream: Stream },
 }
 
@@ -35,7 +36,7 @@ impl Sweep {
 }
 
 impl Hub {
-    /// Continues a sweep. True when it is done.
+    /// Continues a sweep over the watchers until the budget is spent. Returns true when the sweep is done.
     pub(super) fn sweep(
         &mut self,
         sweep: &mut Sweep,
@@ -51,9 +52,9 @@ impl Hub {
             };
             if is_done {
                 if let Sweep::Progress { .. } = sweep {
-                    // Counted from the end, so that sweeps cannot follow each other without a pause.
+                    // The interval starts when the sweep finishes, so that slow sweeps cannot run back to back.
                     self.progress_at = now + self.config.progress_interval;
-                    // Otherwise an idle hub would keep its last slices until the next compaction.
+                    // Clear the catch-up cache periodically, or an idle hub would keep it until the next compaction.
                     self.catch_up.forget_slices();
                 }
                 return true;
@@ -110,7 +111,7 @@ impl Hub {
             }
         })?;
         let stream = self.streams.get_mut(&stream_id)?;
-        // A full stream has events to read first; the next sweep tries again.
+        // Skip a full stream: its client has events to read first, and the next sweep tries again.
         if !watch_ids.is_empty() && !stream.full {
             let reply = SharedReply { watch_ids, revision, events: Events::default(), fragment: false };
             stream.full = sink.offer(stream_id, reply).is_err();

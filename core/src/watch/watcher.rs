@@ -1,8 +1,8 @@
-//! One watcher: its filters and how far it was served.
+//! A single watcher: its key range, options and delivery state.
 use crate::KeyRange;
 use detcd_proto::etcdserverpb::{WatchCreateRequest, watch_create_request::FilterType};
 
-/// Watchers with the same range and options receive the same events.
+/// The options that affect a watcher's events. Watchers with the same range and options receive the same events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Options {
     no_put: bool,
@@ -22,20 +22,20 @@ pub struct Watcher {
     pub options: Options,
     pub fragment: bool,
     pub progress_notify: bool,
-    /// The revision that the client asked for; 0 means the next one.
+    /// The start revision that the client requested; 0 means the next revision.
     pub start_revision: i64,
     pub state: State,
-    /// An event was delivered since the last tick of progress notifications.
+    /// The watcher got an event in the current progress interval, so it needs no progress notification.
     pub busy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Receives every state update. Changes below `from` are not for it.
+    /// The watcher receives events from each state update, except for revisions below `from_revision`.
     Synced { from: i64 },
-    /// Reads from a view. Everything below `next` was served or is not for it.
+    /// The watcher is catching up from a view, and needs the events from `next_revision` on.
     Lagging { next: i64 },
-    /// Cancelled by compaction. As in etcd, its id stays taken until the client cancels it too.
+    /// A compaction cancelled the watcher. As in etcd, its ID stays in use until the client cancels it too.
     Compacted,
 }
 
@@ -61,7 +61,7 @@ impl Watcher {
         matches!(self.state, State::Lagging { .. })
     }
 
-    /// Whether both receive the same events next.
+    /// Whether `self` and `other` receive the same events next, and so can share a reply.
     pub fn reads_like(&self, other: &Watcher) -> bool {
         (self.state, self.options, self.fragment, &self.range)
             == (other.state, other.options, other.fragment, &other.range)

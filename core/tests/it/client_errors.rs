@@ -1,13 +1,14 @@
-//! Clients recognize errors by their texts and codes. The list of etcd's is no Rust source, so that no renaming changes it.
+//! Clients recognize errors by message and code, so both must match etcd's. etcd's errors are listed in a data file,
+//! which a rename in the Rust sources cannot change.
 use detcd_core::ClientError;
 use std::collections::BTreeMap;
 
 const ERRORS: &str = include_str!("../data/errors.txt");
 
-/// Errors of etcd's clients, which no server sends.
+/// Errors that etcd's clients generate themselves; no server sends them.
 const OF_CLIENTS: [&str; 2] = ["etcdserver: context deadline exceeded", "etcdserver: request canceled"];
 
-/// The codes by text.
+/// etcd's gRPC status codes, keyed by error message.
 fn listed() -> BTreeMap<&'static str, &'static str> {
     let lines = ERRORS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(' ').map(|(code, text)| (text.trim(), code)).unwrap()).collect()

@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program, because each program links everything again.
+//! The crate's integration tests share one binary, because each additional binary costs a full link.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod client_errors;

@@ -18,7 +18,7 @@ impl Paced {
         Paced { replica: Replica::boot(config, recovered, seed, now, effects), pacer: Pacer::default() }
     }
 
-    /// Takes a turn, and a second one if the pacer has left work that the first has caused.
+    /// Runs one turn, and a second turn if the first made the pacer's background work due immediately.
     pub fn turn(
         &mut self,
         now: Moment,

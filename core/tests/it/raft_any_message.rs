@@ -1,5 +1,5 @@
-//! No message of a peer brings a member down: messages of every kind with impossible numbers, in every role and at
-//! every moment. The member may believe wrong things afterwards, since it trusts its peers, but it goes on.
+//! No peer message may crash a member. These tests send every message type with impossible field values, in every role
+//! and state. The member trusts its peers, so its state may become wrong, but it must keep running.
 use crate::raft_machine::{Disk, Settings};
 use bytes::Bytes;
 use detcd_core::raft::Raft;
@@ -13,7 +13,7 @@ struct Member {
     raft: Raft,
     now: Moment,
     sent: Vec<Message>,
-    /// Writes end only when the test says so.
+    /// If set, disk writes complete only when the test calls `persist`.
     is_slow: bool,
     writing: Option<u64>,
 }
@@ -27,7 +27,7 @@ fn member(id: u64, voters: &[u64], hard_state: HardState, entries: Vec<Entry>) -
 }
 
 impl Member {
-    /// Steps a message from the sender that it names.
+    /// Passes a message to Raft, as received from the member in its `from` field.
     fn step(&mut self, m: Message) {
         self.raft.step(self.now, MemberId(m.from), Box::new(m));
     }
@@ -42,7 +42,7 @@ impl Member {
         }
     }
 
-    /// Ends a turn.
+    /// Finishes a turn: fires due timers, applies committed entries, collects messages and performs writes.
     fn settle(&mut self) {
         for _ in 0..20 {
             if self.raft.deadline() <= self.now {
@@ -122,7 +122,7 @@ fn a_rejection_with_extreme_numbers_is_harmless() {
     }
 }
 
-/// After the last term there could be no election.
+/// A member must not adopt a term near `u64::MAX`: the next election would overflow it.
 #[test]
 fn the_last_term_is_never_entered() {
     for kind in
@@ -158,7 +158,7 @@ fn term_zero_has_no_leader_and_no_vote() {
     }
 }
 
-/// The term of a message type that peers never send does not count.
+/// Local-only message types are ignored when a peer sends them, even with a higher term.
 #[test]
 fn a_message_that_is_not_for_peers_is_ignored() {
     for kind in [MessageType::MsgHup, MessageType::MsgCheckQuorum, MessageType::MsgStorageAppendResp] {
@@ -189,7 +189,7 @@ fn bytes(rng: &mut Rng) -> Option<Bytes> {
         0 => None,
         1 => Some(Bytes::from_static(b"CampaignTransfer")),
         2 => {
-            // A read round, perhaps one that was opened.
+            // A ReadIndex context (term and round), which may match a pending round.
             let mut name = [0; 16];
             name[7] = rng.below(4) as u8;
             name[15] = rng.below(4) as u8;
@@ -211,7 +211,7 @@ fn some_entries(rng: &mut Rng, index: u64, term: u64) -> Vec<Entry> {
     entries.collect()
 }
 
-/// In the older form; decoded as the newer form it is another change, or none.
+/// A random v1 `ConfChange`. Decoded as `ConfChangeV2`, the bytes yield a different change or none.
 fn some_change(rng: &mut Rng) -> Bytes {
     let change = ConfChange { id: 0, r#type: rng.below(5) as i32, node_id: rng.below(5), context: None };
     change.encode_to_vec().into()
@@ -259,7 +259,7 @@ fn random_messages_never_bring_a_member_down() {
                 0 => one.wait(Span::millis(rng.below(3000))),
                 1 => {
                     let data = bytes(&mut rng).unwrap_or_default();
-                    // It may be dropped.
+                    // Raft may drop the proposal, which is fine here.
                     one.raft.propose(EntryType::EntryNormal, data).ok();
                 }
                 2 => {
@@ -286,8 +286,8 @@ fn random_messages_never_bring_a_member_down() {
     assert!(seen.iter().all(|times| *times > 0), "something never happened: {seen:?}");
 }
 
-/// Two voters, one of which an entry removes that the other has and does not know to be committed. The removed member
-/// has a longer log and rejects the pre-vote, in the old term that it still has.
+/// Member 1 has the entry that removes member 2, the only other voter, but does not know that it is committed. Member 2
+/// has a longer log, and rejects the pre-vote with its stale term.
 #[test]
 fn a_rejection_from_an_old_term_still_carries_the_commit_index() {
     let remove = ConfChange { id: 0, r#type: 1, node_id: 2, context: None };
@@ -312,7 +312,7 @@ fn a_rejection_from_an_old_term_still_carries_the_commit_index() {
     assert!(one.raft.is_leader(), "{:?}", one.raft.status());
 }
 
-/// Each value may stay in memory much longer than the others in its message.
+/// Forwarded values must be copied: one long-lived value would otherwise pin the whole message buffer.
 #[test]
 fn forwarded_values_do_not_keep_their_message_in_memory() {
     let mut one = leader();
@@ -324,8 +324,8 @@ fn forwarded_values_do_not_keep_their_message_in_memory() {
     assert!(values.is_unique());
 }
 
-/// Without an answer, two members that campaign in turn, and of which only one reaches the other, could miss each
-/// other for ever: the one with the lower term must learn the higher one. Raft 5.1.
+/// A stale candidate must get a rejection with the higher term (Raft paper §5.1). Otherwise two members that campaign
+/// alternately, where only one can reach the other, might never agree on a term.
 #[test]
 fn a_candidate_of_an_old_term_learns_the_new_one() {
     let mut one = member(1, &[1, 2, 3], HardState { term: 5, ..HardState::default() }, Vec::new());
@@ -336,7 +336,8 @@ fn a_candidate_of_an_old_term_learns_the_new_one() {
     assert_eq!(told, [(MessageType::MsgVoteResp, 2, 5, true), (MessageType::MsgPreVoteResp, 2, 5, true)]);
 }
 
-/// Votes that this member asked for before its disk lost everything wait until the new term and vote are durable.
+/// Votes can arrive before the candidate's own term and vote are durable, if it requested them before losing its disk.
+/// It must not become leader until that write completes.
 #[test]
 fn a_candidate_leads_only_once_its_own_vote_is_durable() {
     let mut one = member(1, &[1, 2, 3], HardState::default(), Vec::new());
@@ -355,7 +356,7 @@ fn a_candidate_leads_only_once_its_own_vote_is_durable() {
     assert!(one.raft.is_leader() && one.raft.term() == 1, "{:?}", one.raft.status());
 }
 
-/// Right after a quorum check no member counts as heard; one that was heard before the check is still the better
+/// CheckQuorum resets every peer to inactive. A peer that was active just before the check is still the better transfer
 /// target.
 #[test]
 fn a_transfer_prefers_a_member_that_was_heard_lately() {

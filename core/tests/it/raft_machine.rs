@@ -1,7 +1,7 @@
-//! One machine of a Raft cluster in a test: a disk that outlives crashes, and a `Raft` while it runs.
+//! One machine of a Raft test cluster: a disk that survives crashes, and a `Raft` while the machine is up.
 //!
-//! `raft_scripts` and `raft_sim` build their clusters from machines: in the first a script moves the messages, in the second
-//! chance does.
+//! `raft_scripts` and `raft_sim` build their clusters from machines. `raft_scripts` delivers messages as a script says;
+//! `raft_sim` delivers them at random.
 use detcd_core::raft::{Raft, Setup, Write};
 use detcd_core::{MemberId, Moment, Rng, SeededBugs, Span};
 use detcd_proto::raftpb::{ConfState, Entry, HardState, SnapshotMetadata};
@@ -39,7 +39,7 @@ pub struct Machine {
 
 #[derive(Default)]
 pub struct Disk {
-    /// Index and term of the entry before the log.
+    /// The index and term of the entry just before `entries`.
     pub base: (u64, u64),
     pub entries: Vec<Entry>,
     pub hard_state: HardState,
@@ -51,7 +51,7 @@ pub fn voters(voters: impl IntoIterator<Item = u64>) -> ConfState {
 }
 
 impl Machine {
-    /// Cuts the power. `survives` returns the part of the write under way that is on the disk.
+    /// Simulates a power loss. `survives` returns the part of the in-flight write that reached the disk.
     pub fn crash(&mut self, survives: impl FnOnce(Write) -> Option<Write>) {
         self.raft = None;
         if let Some(write) = self.writing.take().and_then(survives) {
@@ -59,7 +59,7 @@ impl Machine {
         }
     }
 
-    /// Finishes the write under way and returns its number.
+    /// Completes the in-flight write and returns its sequence number.
     pub fn sync(&mut self) -> Option<u64> {
         let write = self.writing.take()?;
         let number = write.number;
@@ -68,7 +68,7 @@ impl Machine {
     }
 }
 
-/// The first entries of a write, without the hard state behind them.
+/// Tears a write: keeps only its first `entries` entries, and drops its snapshot and hard state.
 pub fn torn(mut write: Write, entries: usize) -> Write {
     write.entries.truncate(entries);
     (write.restored, write.hard_state) = (None, None);
@@ -76,7 +76,7 @@ pub fn torn(mut write: Write, entries: usize) -> Write {
 }
 
 impl Disk {
-    /// Starts a member from this disk. `first`: the membership before the first entry.
+    /// Starts a member from this disk. `initial_conf_state` is the membership before the first entry.
     pub fn start(&self, id: u64, first: &ConfState, settings: Settings, seed: u64, now: Moment) -> Raft {
         let snapshot = self.snapshot.as_ref();
         let setup = Setup {
@@ -100,7 +100,7 @@ impl Disk {
         raft
     }
 
-    /// Stores a write as a replay of the log would find it.
+    /// Applies a write to the disk, with the result that WAL replay would give.
     pub fn store(&mut self, write: Write) {
         if let Some(snapshot) = write.restored {
             self.base = (snapshot.index, snapshot.term);
@@ -116,7 +116,8 @@ impl Disk {
         }
     }
 
-    /// Stores a checkpoint. Its mark in the log counts with the commit index only.
+    /// Stores a checkpoint, and raises the commit index to it: in a real WAL, a checkpoint is valid only if its index
+    /// is committed.
     pub fn checkpoint(&mut self, snapshot: SnapshotMetadata) {
         self.hard_state.commit = self.hard_state.commit.max(snapshot.index);
         self.snapshot = Some(snapshot);

@@ -1,4 +1,4 @@
-//! A disk whose writes take longer than an election timeout.
+//! Tests of Raft on a disk whose writes take longer than an election timeout.
 use crate::raft_machine::{Disk, Settings};
 use detcd_core::raft::Raft;
 use detcd_core::{MemberId, Moment, Span};
@@ -21,10 +21,12 @@ fn turn(raft: &mut Raft, now: Moment) -> Vec<Message> {
     raft.take_messages().map(|m| *m).collect()
 }
 
-/// Each campaign needs a write of its own, so a member that did not wait for the write before would never win.
+/// Each campaign must persist its term and vote. A member that campaigned again before that write completed would never
+/// win.
 #[test]
 fn a_voter_whose_writes_take_five_seconds_is_elected() {
-    // The log proves a term that the hard state has lost: even the first term and vote must be written first.
+    // In the second case the log has a term that the hard state has lost, so a write is needed even before the first
+    // campaign.
     for entries in [Vec::new(), vec![Entry { index: 1, term: 1, ..Entry::default() }]] {
         let mut raft = raft(&[1], HardState::default(), entries);
         let mut writing = None;
@@ -43,7 +45,7 @@ fn a_voter_whose_writes_take_five_seconds_is_elected() {
     }
 }
 
-/// A member that may not campaign yet has not heard its leader: it answers candidates.
+/// A member that must postpone its campaign has still lost contact with its leader, so it responds to candidates.
 #[test]
 fn a_member_that_postpones_its_campaign_grants_pre_votes() {
     let hard_state = HardState { term: 1, ..HardState::default() };
@@ -61,7 +63,7 @@ fn a_member_that_postpones_its_campaign_grants_pre_votes() {
     };
     raft.step(Moment(0), MemberId(2), Box::new(append));
     turn(&mut raft, Moment(0));
-    // Committed and not durable here, so it is not applied.
+    // The membership change is committed but not durable on this member, so it is not applied.
     let mut now = Moment(0);
     while now < Moment(0) + TIMEOUT.times(2) {
         now = now + Span::millis(50);
@@ -85,7 +87,8 @@ fn answer(kind: MessageType, from: u64, term: u64) -> Message {
     Message { r#type: kind as i32, from, to: 1, term, ..Message::default() }
 }
 
-/// A leader that steps down asks a member that it has heard lately, though a silent one holds as much.
+/// A leader that steps down sends `MsgTimeoutNow` to a recently active peer, even if a silent peer's log is just as
+/// long.
 #[test]
 fn a_leader_with_a_stuck_disk_hands_over_to_a_member_that_it_hears() {
     let mut raft = raft(&[1, 2, 3, 4, 5], HardState::default(), Vec::new());

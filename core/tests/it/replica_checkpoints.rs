@@ -1,4 +1,4 @@
-//! When a replica writes a checkpoint, and when it shortens the log. The test plays the disk.
+//! Tests of when a replica writes checkpoints and truncates its log. The disk is mocked.
 use crate::paced::Paced;
 use crate::replica_install::member;
 use detcd_core::{
@@ -9,16 +9,15 @@ use detcd_core::{
 };
 use detcd_proto::{Message, etcdserverpb as pb, raftpb, walpb};
 
-/// A one-member cluster, and its effects that are not finished yet.
+/// A one-member cluster that records its effects for the test to inspect or complete.
 struct Alone {
     config: Config,
     replica: Paced,
     now: Moment,
     asked: Vec<(LogPosition, View)>,
-    /// The values of `Effect::Forget`.
+    /// The `(checkpoints_below, log_upto)` of each `Effect::Forget`.
     forgotten: Vec<(u64, u64)>,
     notes: Vec<String>,
-    /// The records of the log.
     log: Vec<walpb::Record>,
     bytes: Vec<u8>,
     tickets: u64,
@@ -52,7 +51,7 @@ impl Alone {
         alone
     }
 
-    /// Writes to the log succeed at once; checkpoints wait until the test says how they ended.
+    /// Executes effects. WAL writes complete immediately; checkpoints stay pending until the test reports their result.
     fn perform(&mut self, mut effects: Effects) {
         let mut done = Vec::new();
         for effect in effects.drain() {
@@ -81,7 +80,7 @@ impl Alone {
         self.perform(effects);
     }
 
-    /// Takes the turns that are due in this time.
+    /// Advances the clock by `span`, running each turn that becomes due.
     fn rest(&mut self, span: Span) {
         let end = self.now + span;
         while self.now < end {

@@ -6,7 +6,7 @@ use detcd_core::{
 
 const START: Moment = Moment(1_000_000_000);
 
-/// The time from the start until a member of three campaigns, whose peers connect at once.
+/// The time from boot to the first campaign, for a member whose two peers connect immediately.
 fn campaigns_after(seed: u64, advance: bool) -> Span {
     let founder = |id| member(id, &format!("m{id}"));
     let founders = vec![founder(1), founder(2), founder(3)];

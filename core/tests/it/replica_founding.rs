@@ -1,4 +1,4 @@
-//! While the disk takes long to begin the log, requests time out and the member does not spin.
+//! While the first WAL write of a new member stalls, requests time out and the member does not busy-loop.
 use crate::one_member::member;
 use detcd_core::{ClientError, ClusterId, Config, Effect, Effects, Input, Moment, Replica, Span, Ticket};
 use detcd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};

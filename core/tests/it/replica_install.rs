@@ -1,5 +1,5 @@
-//! A member that needs entries that the leader's log no longer has installs the leader's snapshot. The test plays
-//! disks and links of three members.
+//! A member that needs entries which the leader has compacted installs the leader's snapshot. The tests mock the disks
+//! and the network of three members.
 use crate::paced::Paced;
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Outcome, SeededBugs,
@@ -14,19 +14,19 @@ use detcd_proto::{
 };
 use std::collections::BTreeMap;
 
-/// One of three members, and its effects.
+/// One member of the test cluster, with the effects that it has emitted.
 struct Actor {
     config: Config,
     replica: Paced,
-    /// The log, in one segment.
+    /// The whole WAL, as one segment.
     log: Vec<u8>,
     unsynced: Option<(u64, Vec<u8>)>,
-    /// Checkpoints by index.
+    /// The member's stored checkpoints, by log index.
     kept: BTreeMap<u64, (View, LogPosition)>,
     holds_disk: bool,
     outbox: Vec<Message>,
     parcels: Vec<Message>,
-    /// Decisions about drafts.
+    /// Received snapshots that the replica wants to install, each with the ID of its temporary file.
     wanted: Vec<(u64, SnapshotMetadata)>,
     dropped: Vec<u64>,
     notes: Vec<String>,
@@ -108,7 +108,7 @@ impl Trio {
         self.actors[who].turn(now, vec![input]);
     }
 
-    /// Lets time pass. Messages arrive at once, except those of the member that is cut off.
+    /// Runs the cluster for `span`. Messages arrive instantly, except to and from an isolated member.
     fn rest(&mut self, span: Span) {
         let end = self.now + span;
         while self.now < end {
@@ -149,7 +149,8 @@ impl Trio {
         }
     }
 
-    /// Cuts off the third member until the others have dropped the entries that it needs.
+    /// Isolates member 3 until its peers have compacted the entries that it needs. Returns the leader's index in
+    /// `nodes`.
     fn leave_behind(&mut self) -> usize {
         if self.leader() == 2 {
             let order = detcd_core::Order::TransferLeadership { to: Some(MemberId(1)) };
@@ -163,7 +164,7 @@ impl Trio {
         self.leader()
     }
 
-    /// Brings the leader's checkpoint to the third member, as a draft.
+    /// Delivers the leader's pending snapshot to member 3. Returns the ID of the temporary file, and the `MsgSnap`.
     fn ship(&mut self) -> (u64, Message) {
         let leader = self.leader();
         let message = self.actors[leader].parcels.pop().expect("a checkpoint is to be sent");
@@ -248,7 +249,7 @@ impl Actor {
         reader.finish().expect("the log is sound")
     }
 
-    /// Restarts without any checkpoint: the log alone leads nowhere.
+    /// Restarts after losing all checkpoints. The WAL's entries are useless without them, and are discarded.
     fn restart_without_checkpoints(&mut self, now: Moment) {
         self.kept.clear();
         let mut log = self.read_log();
@@ -330,7 +331,7 @@ fn a_crash_before_the_mark_brings_the_old_state_back() {
     assert!(trio.actors[2].applied() >= index);
 }
 
-/// The leader sends the second again if it is still needed.
+/// Dropping the second snapshot is safe: the leader resends it if it is still needed.
 #[test]
 fn a_snapshot_is_dropped_while_another_is_installed() {
     let mut trio = Trio::new();
@@ -360,7 +361,7 @@ fn a_snapshot_that_is_no_longer_needed_changes_nothing() {
     assert!(same_state(&trio));
 }
 
-/// A damaged draft is no checkpoint, and the next one is.
+/// A damaged snapshot is not installed, and the leader's retry succeeds.
 #[test]
 fn an_unreadable_draft_changes_nothing() {
     let mut trio = Trio::new();
@@ -379,8 +380,8 @@ fn an_unreadable_draft_changes_nothing() {
     assert_eq!(trio.actors[2].jumps, 1);
 }
 
-/// If the file is lost, another checkpoint is written and sent, even of the same state: without the member that needs
-/// it, no further entry may ever be committed.
+/// If the checkpoint file is lost, the leader writes and sends a new one, even at the same index: it may be unable to
+/// commit further entries without the lagging member.
 #[test]
 fn a_checkpoint_that_cannot_be_read_is_written_again() {
     let mut trio = Trio::new();
@@ -401,7 +402,7 @@ fn a_checkpoint_that_cannot_be_read_is_written_again() {
     assert_eq!(trio.actors[2].jumps, 1);
 }
 
-/// Requests that wait while the state is replaced are answered from the new state or time out.
+/// Requests that are pending during a snapshot install are served from the new state or time out.
 #[test]
 fn requests_survive_the_replacement_of_the_state_or_time_out() {
     let mut trio = Trio::new();
@@ -428,8 +429,8 @@ fn requests_survive_the_replacement_of_the_state_or_time_out() {
     assert!(matches!(of(502), (Some(Ok(_)), None)), "{:?}", of(502));
 }
 
-/// A member that lost its state may have acknowledged its whole log. It has a snapshot and one entry of that again
-/// when the power fails. Returns whether it then votes for a candidate that has no more than that.
+/// A member loses its state after it may have acknowledged its whole log. It gets back a snapshot and one entry, then
+/// loses power. Returns whether it then votes for a candidate whose log is just as incomplete.
 fn votes_with_half_of_what_it_had(bugs: SeededBugs) -> bool {
     let mut trio = Trio::with(|config| Config { bugs, max_message_bytes: 1, ..config });
     if trio.leader() == 2 {

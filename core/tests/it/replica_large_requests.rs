@@ -1,9 +1,9 @@
-//! Large requests wait while the next write to the log has no room for them.
+//! Large requests wait while they do not fit into the next WAL write.
 use crate::one_member::OneMember;
 use detcd_core::{ClientError, Config, Input, SeededBugs, Ticket};
 use detcd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 
-/// The size of a value that needs a write almost to itself.
+/// A value size above the tests' `max_write_bytes`, so that one value fills a WAL write.
 const LARGE: usize = 5_000;
 
 fn put(bytes: usize) -> Input {
@@ -12,7 +12,7 @@ fn put(bytes: usize) -> Input {
     Input::Propose { ticket: Ticket(1), request }
 }
 
-/// A leader with a write under way, which ends with `next_write`.
+/// A leader with a WAL write in flight. `start_next_write` completes that write.
 fn writing() -> OneMember {
     let config = OneMember::boot_with(1, SeededBugs::NONE).config;
     let config = Config { max_write_bytes: 4_096, max_uncommitted_bytes: 12_000, ..config };
@@ -22,7 +22,7 @@ fn writing() -> OneMember {
     one
 }
 
-/// Begins the next write in a turn with another small request, and returns the size of the write.
+/// Completes the in-flight write and proposes a small put in the same turn. Returns the size of the next WAL write.
 fn next_write(one: &mut OneMember) -> usize {
     let before = one.log.len();
     let upto = one.waits.as_mut().and_then(Vec::pop).expect("a write is under way");

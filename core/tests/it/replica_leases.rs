@@ -9,7 +9,7 @@ impl OneMember {
         OneMember::boot_with(1, SeededBugs::NONE)
     }
 
-    /// From here on, writes end only when the test says so.
+    /// Holds WAL writes in flight until the test calls `finish_writes`.
     fn slow_disk(&mut self) {
         self.waits = Some(Vec::new());
     }
@@ -23,7 +23,7 @@ impl OneMember {
         self.turn(vec![Input::KeepAlive { ticket: Ticket(4), lease }]);
     }
 
-    /// The TTLs in the renewals answered so far.
+    /// The TTLs in the keep-alive responses so far.
     fn renewed(&self) -> Vec<i64> {
         let ttl = |reply: &Reply| match reply {
             Reply::KeepAlive(response) => Some(response.ttl),
@@ -60,7 +60,7 @@ impl OneMember {
     }
 }
 
-/// A refused membership change leaves an empty entry, like the one that a leader's term begins with.
+/// A rejected membership change leaves an empty entry, which must not be mistaken for the no-op entry of a new leader.
 #[test]
 fn an_empty_entry_in_the_middle_of_a_term_renews_no_lease() {
     let mut one = OneMember::boot();
@@ -111,7 +111,8 @@ fn lease_id_order_loses_negative_ids() {
     assert_eq!(after_a_restart(SeededBugs::only(detcd_core::SeededBug::LeaseIdOrder)), [5, i64::MAX]);
 }
 
-/// The leases that a deposed leader asks the new leader to revoke, after one that it granted has expired.
+/// Deposes a leader and lets a lease that it granted expire. Returns the lease IDs that it asks the new leader to
+/// revoke.
 fn deposed(bugs: SeededBugs) -> Vec<i64> {
     let mut one = OneMember::boot_with(3, bugs);
     one.grant(5, 10);
@@ -138,7 +139,7 @@ fn old_leader_revokes_by_way_of_the_new_one() {
     assert_eq!(deposed(SeededBugs::only(detcd_core::SeededBug::OldLeaderRevokes)), [5]);
 }
 
-/// A renewal comes while the revocation of the expired lease is being written.
+/// Sends a keep-alive while the revocation of the expired lease is being written to the WAL.
 fn renewed_too_late(bugs: SeededBugs) -> OneMember {
     let mut one = OneMember::boot_with(1, bugs);
     one.grant(5, 10);
@@ -166,7 +167,7 @@ fn keepalive_lies_renews_a_lease_that_is_being_revoked() {
     assert_eq!(one.leases(), [0; 0]);
 }
 
-/// A renewal comes while the grant is being written.
+/// Sends a keep-alive while the lease's grant is being written to the WAL.
 fn renewed_too_early(bugs: SeededBugs) -> OneMember {
     let mut one = OneMember::boot_with(1, bugs);
     one.slow_disk();
@@ -190,7 +191,7 @@ fn grant_keepalive_race_brings_the_leader_down() {
     renewed_too_early(SeededBugs::only(detcd_core::SeededBug::GrantKeepaliveRace));
 }
 
-/// The client gets an error and the lease exists: it must expire.
+/// Over quota, the client gets an error but the lease is still created, so it must expire.
 #[test]
 fn a_lease_that_was_granted_without_space_expires_too() {
     let config = Config { quota_backend_bytes: 1, ..OneMember::boot().config };
@@ -204,7 +205,7 @@ fn a_lease_that_was_granted_without_space_expires_too() {
     assert!(one.notes.iter().any(|note| note == "lease expired id=5"));
 }
 
-/// The remaining time of a lease of 1000 s after 700 s, at a leader that has just started.
+/// The remaining TTL of a 1000 s lease when the leader restarts after 700 s.
 fn left_to_the_next(bugs: SeededBugs) -> i64 {
     let mut one = OneMember::boot_with(1, bugs);
     one.grant(5, 1000);
@@ -227,7 +228,7 @@ fn ttl_reset_on_leader_change_restores_the_whole_time() {
     assert!(left_to_the_next(SeededBugs::only(detcd_core::SeededBug::TtlResetOnLeaderChange)) > 990);
 }
 
-/// Otherwise the next leader would revoke the lease too early.
+/// A renewal must first clear the lease's checkpointed TTL, or the next leader would revoke the lease too early.
 #[test]
 fn a_renewal_is_answered_once_the_checkpoint_is_cleared() {
     let mut one = OneMember::boot();
@@ -238,7 +239,7 @@ fn a_renewal_is_answered_once_the_checkpoint_is_cleared() {
     one.renew(5);
     assert_eq!(one.renewed(), [0; 0]);
     one.finish_writes();
-    // The leader is confirmed again.
+    // The renewal needs another turn to confirm the leadership again.
     one.turn(Vec::new());
     assert_eq!(one.renewed(), [1000]);
     one.renew(5);
@@ -246,7 +247,7 @@ fn a_renewal_is_answered_once_the_checkpoint_is_cleared() {
     assert!(one.boot_again().ttl(5) > 990);
 }
 
-/// A renewal comes while a checkpoint of the lease is being written.
+/// Sends a keep-alive while a checkpoint of the lease's remaining TTL is being written to the WAL.
 fn renewed_during_a_checkpoint(bugs: SeededBugs) -> OneMember {
     let mut one = OneMember::boot_with(1, bugs);
     one.grant(5, 1000);
@@ -272,7 +273,7 @@ fn a_renewal_waits_for_a_checkpoint_that_was_proposed() {
     let mut one = renewed_during_a_checkpoint(SeededBugs::NONE);
     assert_eq!(one.renewed(), [0; 0]);
     one.finish_writes();
-    // The leader is confirmed again.
+    // The renewal needs another turn to confirm the leadership again.
     one.turn(Vec::new());
     assert_eq!(one.renewed(), [1000]);
     assert!(one.boot_again().ttl(5) > 990);

@@ -1,4 +1,4 @@
-//! Membership changes: which ones a replica rejects, and with which error.
+//! Tests of which membership changes a replica rejects, and with which error.
 use crate::one_member::{OneMember, member};
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order,
@@ -12,7 +12,7 @@ use detcd_proto::{
 
 const START: Moment = Moment(1_000_000_000);
 
-/// Member 1 of as many as have names; the others are only connections.
+/// The replica of member 1. Its peers do not run; the test only reports them as connected.
 struct One {
     replica: Replica,
     now: Moment,
@@ -68,7 +68,7 @@ impl One {
         self.now = self.now + Span::secs(for_secs);
     }
 
-    /// The immediate result of a change; `None` if it waits for the cluster.
+    /// Requests a membership change and returns the immediate outcome. `None` if the change waits for the cluster.
     fn change(&mut self, change: MemberChange) -> Option<Outcome> {
         let order = Order::ChangeMembers(change);
         self.turn(vec![Input::Admin { ticket: Ticket(1), order }])
@@ -279,7 +279,7 @@ fn a_joining_member_has_an_empty_log_and_sends_no_message() {
     one.turn(Vec::new());
     assert!(one.sent.is_empty(), "it asks nobody for a vote");
     assert_eq!(one.replica.update().raft_status.term, 0);
-    // It follows a leader that its log does not name yet.
+    // The joining member responds to a leader that is not in its membership yet.
     let message = raftpb::Message {
         r#type: raftpb::MessageType::MsgApp.into(),
         from: 3,

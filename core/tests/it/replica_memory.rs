@@ -1,4 +1,4 @@
-//! Spill files, and NOSPACE for lack of memory.
+//! Tests of spilling values to disk, and of the NOSPACE alarm under memory pressure.
 use crate::{one_member::OneMember, replica_space::compact};
 use detcd_core::{ClientError, Input, MemoryBudget, Pressure, SeededBugs, Span, store::Packer};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
@@ -35,7 +35,7 @@ impl OneMember {
         numbers.for_each(|number| self.ask(put(number)).unwrap());
     }
 
-    /// Writes the spill file that was asked for, and lets the values move.
+    /// Writes the requested spill file, and runs the replica while it moves the values off the heap.
     fn spill(&mut self) {
         let [keyspace] = &std::mem::take(&mut self.spills)[..] else { panic!("one spill at a time") };
         let (mut file, mut packer) = (Vec::new(), Packer::new(true));

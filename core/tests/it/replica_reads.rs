@@ -8,7 +8,7 @@ use detcd_proto::raftpb::{Entry, Message, MessageType};
 
 const NOW: Moment = Moment(1);
 
-/// Member 2 of three; the test plays the others.
+/// Member 2 of a three-member cluster. The test mocks its peers.
 struct Follower {
     replica: Replica,
     sent: Vec<Message>,
@@ -26,7 +26,7 @@ impl Follower {
         follower
     }
 
-    /// Takes a turn and all that follow from it. The disk takes no time.
+    /// Runs one turn and all follow-up turns. Disk writes complete instantly.
     fn turn(&mut self, inputs: Vec<Input>) {
         let mut effects = Effects::default();
         let wake = self.replica.turn(NOW, inputs.into_iter(), &mut effects);
@@ -36,7 +36,7 @@ impl Follower {
         }
     }
 
-    /// Its requests for a read index.
+    /// The `MsgReadIndex` messages that the follower has sent.
     fn questions(&self) -> Vec<&Message> {
         let asks = |message: &&Message| message.r#type == MessageType::MsgReadIndex as i32;
         self.sent.iter().filter(asks).collect()
@@ -63,7 +63,8 @@ fn from(leader: u64, term: u64, kind: MessageType, entries: Vec<Entry>) -> Input
     Input::Receive { from: MemberId(leader), message: Box::new(message) }
 }
 
-/// One read has asked the leader, another waits for the next round. Also returns the leader's answer.
+/// Returns a follower with one read in flight and another queued for the next ReadIndex round, and the leader's
+/// undelivered response to the first.
 fn two_reads(bugs: SeededBugs) -> (Follower, Input) {
     let mut follower = Follower::boot(bugs);
     follower.turn(vec![from(1, 2, MessageType::MsgHeartbeat, Vec::new())]);
@@ -75,7 +76,7 @@ fn two_reads(bugs: SeededBugs) -> (Follower, Input) {
     (follower, answer)
 }
 
-/// The answer and the first message of another leader arrive together.
+/// Delivers the old leader's ReadIndex response and a new leader's first heartbeat in the same turn.
 fn race(bugs: SeededBugs) -> Follower {
     let (mut follower, answer) = two_reads(bugs);
     follower.turn(vec![answer, from(3, 3, MessageType::MsgHeartbeat, Vec::new())]);
@@ -88,7 +89,7 @@ fn questions_after_an_answer(bugs: SeededBugs) -> usize {
     follower.questions().len()
 }
 
-/// The next input may be a heartbeat away.
+/// The next ReadIndex round must not wait for another input, which may take a whole heartbeat interval.
 #[test]
 fn the_next_round_begins_with_the_answer_to_the_last() {
     assert_eq!(questions_after_an_answer(SeededBugs::NONE), 2);
@@ -108,8 +109,8 @@ fn an_answer_of_the_previous_leader_is_ignored() {
     assert_eq!((last.r#type, last.to), (MessageType::MsgReadIndex as i32, 3));
 }
 
-/// The second read began after the request, perhaps after a write at the new leader: the index of the old one is not
-/// enough for it.
+/// The second read began after the ReadIndex request was sent, perhaps after a write at the new leader. The old
+/// leader's read index is therefore stale for it.
 #[cfg(feature = "seeded-bugs")]
 #[test]
 fn read_vs_leader_change_answers_a_read_of_the_next_round() {

@@ -1,4 +1,4 @@
-//! Replaying the log at a start has the same effect as applying it did, or the member halts with the reason.
+//! WAL replay at startup must reproduce the state that applying the entries gave, or halt the member with a reason.
 use crate::one_member::OneMember;
 use detcd_core::{ClientError, Input, Member, MemberChange, MemberId, Order, SeededBugs, Ticket};
 use detcd_proto::{
@@ -49,7 +49,7 @@ fn learners_survive_a_lower_max_learners() {
     assert_eq!(members(&alone).len(), 5);
 }
 
-/// The log of a member, with a committed entry appended.
+/// Appends a committed entry to the member's WAL and restarts the member.
 fn with_entry(alone: OneMember, kind: EntryType, data: Vec<u8>) -> OneMember {
     let mut reader = detcd_core::wal::Reader::new(SeededBugs::NONE);
     reader.segment(Default::default(), &alone.log, true).expect("it is whole");
@@ -80,7 +80,7 @@ fn an_entry_that_cannot_be_applied_halts_the_start_with_its_reason() {
     let version = ClusterVersionSetRequest { ver: "3.9.0".to_string() };
     let older = Request { id: 5, method: "PUT".into(), path: "/1/key".into(), ..Default::default() };
     let mut newer = InternalRaftRequest { header: header.clone(), ..Default::default() }.encode_to_vec();
-    // Field 1500, empty.
+    // Append an empty protobuf field with the unknown number 1500.
     newer.extend([0xe2, 0x5d, 0]);
     let stranger = ConfChange {
         id: 5,

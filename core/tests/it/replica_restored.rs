@@ -1,5 +1,5 @@
-//! A cluster that began with a restored snapshot: a joining member gets a snapshot too, and never only the entries
-//! that name the members.
+//! A member that joins a cluster created by `snapshot restore` must get a snapshot. The log alone has only the
+//! membership entries, not the restored data.
 use crate::paced::Paced;
 use detcd_core::{
     ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order, SeededBugs,
@@ -58,7 +58,8 @@ impl Leader {
         }
     }
 
-    /// Carries out all effects at once. The second member, with an empty log, accepts everything.
+    /// Executes all effects immediately. The mock second member starts with an empty log and accepts every snapshot and
+    /// contiguous append.
     fn perform(&mut self, mut effects: Effects) {
         let mut done = Vec::new();
         for effect in effects.drain() {

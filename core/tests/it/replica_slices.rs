@@ -1,4 +1,4 @@
-//! A large entry is applied over several turns, appears at once, and holds up neither Raft nor renewals.
+//! A large entry is applied over several turns, becomes visible atomically, and blocks neither Raft nor lease renewals.
 use crate::one_member::OneMember;
 use detcd_core::{Input, Reply, SeededBugs, Span, Ticket};
 use detcd_proto::etcdserverpb::{
@@ -8,7 +8,7 @@ use detcd_proto::etcdserverpb::{
 
 const KEYS: usize = 200;
 const SLICE: usize = 8;
-/// The lease of all keys, and a lease without keys.
+/// The ID of the lease that all keys are attached to.
 const FULL: i64 = 1;
 const OTHER: i64 = 2;
 
@@ -46,7 +46,7 @@ impl OneMember {
         assert!(self.replica.is_mid_entry());
     }
 
-    /// The TTL of the response, if it comes in the same turn.
+    /// Sends a keep-alive. Returns the response's TTL if the response comes in the same turn.
     fn renew_now(&mut self, lease: i64) -> Option<i64> {
         self.turn(vec![Input::KeepAlive { ticket: Ticket(2), lease }]);
         self.replies.pop().map(|reply| match reply {

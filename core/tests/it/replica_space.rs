@@ -12,7 +12,7 @@ use detcd_proto::{
     raftpb::{Message, MessageType},
 };
 
-/// Ten values reach it.
+/// A backend quota that about ten of the tests' large values fill.
 const QUOTA: i64 = 100_000;
 
 fn put(bytes: usize) -> InternalRaftRequest {
@@ -47,7 +47,7 @@ impl OneMember {
         self.errors.pop().map_or(Ok(()), Err)
     }
 
-    /// Takes the turns that are due in this time.
+    /// Advances the clock by `span`, running a turn every 100 ms.
     pub fn rest(&mut self, span: Span) {
         let end = self.now + span;
         while self.now < end {
@@ -94,7 +94,7 @@ fn an_alarm_is_cleared_once_there_has_been_room_for_a_while() {
     assert_eq!(one.alarms(), [1]);
     one.rest(Span::secs(2));
     assert_eq!((one.alarms(), one.ask(put(1))), (vec![], Ok(())));
-    // The warnings are reset too.
+    // The quota warnings were reset with the alarm, so they are logged again.
     while one.ask(put(8_000)).is_ok() {}
     assert_eq!(one.noted("has used 80%"), 2);
 }
@@ -108,7 +108,8 @@ fn an_alarm_stays_without_auto_disarm() {
     assert_eq!((one.ask(put(1)), one.alarms()), (Err(ClientError::NoSpace), vec![1]));
 }
 
-/// Members 1 and 2 have raised alarms, 1 leads, and all have had room for long. Returns the alarms that are left.
+/// Raises NOSPACE for member 1 (the leader) and member 2 while there is free space. Returns the members whose alarms
+/// are not cleared automatically.
 fn left_by_the_leader(bugs: SeededBugs, is_2_there: bool) -> Vec<u64> {
     let mut one = OneMember::with(3, bugs, |_| ());
     one.silent = (!is_2_there).then_some(2);
@@ -130,7 +131,7 @@ fn alarm_of_the_dead_stays() {
     assert_eq!(left_by_the_leader(SeededBugs::only(detcd_core::SeededBug::AlarmOfTheDead), false), [2]);
 }
 
-/// The requests of a follower with an alarm to its leader.
+/// A follower asks the leader to clear only the follower's own alarm.
 #[test]
 fn a_follower_clears_its_own_alarm() {
     let mut one = OneMember::with(3, SeededBugs::NONE, |_| ());
@@ -145,7 +146,7 @@ fn a_follower_clears_its_own_alarm() {
     assert!(!asked.is_empty() && asked.iter().all(|member| *member == 1), "{asked:?}");
 }
 
-/// Every revision that was current within the period can be read at every moment, and hardly more.
+/// Every revision that was current within the retention period stays readable, and few older revisions do.
 #[test]
 fn periodic_compaction_keeps_the_period() {
     let period = Span::secs(600);
@@ -161,7 +162,7 @@ fn periodic_compaction_keeps_the_period() {
         let bound = one.keyspace().compact_revision();
         if compactions.last() != Some(&bound) && bound > 0 {
             compactions.push(bound);
-            // The oldest readable revision: the one after it must be younger than the period.
+            // The compaction revision must be older than the period, and its successor not much older.
             let next = made.get(bound as usize + 1).copied().expect("it was current once");
             assert!(made[bound as usize] + period <= one.now && one.now - next < period + Span::secs(70));
         }
@@ -176,7 +177,7 @@ fn periodic_compaction_keeps_the_period() {
     assert_eq!(again.keyspace().compact_revision(), bound);
     again.rest(Span::secs(20));
     let keyspace = again.keyspace();
-    // It may have learned of the last entry only after its start.
+    // The member may have applied the last entry only after its restart, so allow one revision less.
     assert!(keyspace.compact_revision() >= keyspace.revision() - 1);
 }
 
@@ -244,7 +245,7 @@ fn a_compaction_pauses_between_its_turns() {
 fn a_restart_does_not_end_a_compaction() {
     let left = |bugs| {
         let mut one = compacting(bugs);
-        // The log says only with later writes that the compaction is committed.
+        // The commit index that covers the compaction reaches the WAL only with a later write.
         assert_eq!((one.ask(put(1)), one.ask(put(1))), (Ok(()), Ok(())));
         assert!(one.keyspace().records() > 3, "it is unfinished");
         let mut one = one.boot_again();

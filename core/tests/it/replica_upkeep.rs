@@ -1,4 +1,4 @@
-//! Work behind the writes keeps pace with any number of writers.
+//! Background compaction keeps up with any number of writers.
 use crate::one_member::OneMember;
 use detcd_core::{
     Input, Rng, SeededBug, SeededBugs, Span, Ticket,
@@ -37,8 +37,8 @@ fn put(key: u64, bytes: usize) -> InternalRaftRequest {
     InternalRaftRequest { put: Some(put), ..Default::default() }
 }
 
-/// The most records while clients put `writers` values at once, ten times between two compactions. In parts of what
-/// clients can read before a compaction.
+/// Runs batches of `writers` puts, and compacts after every tenth batch. Returns the peak number of stored records, as
+/// a multiple of the records readable just before a compaction.
 fn backlog(writers: u64, bugs: SeededBugs) -> u64 {
     let mut one = OneMember::boot_with(1, bugs);
     let mut records = 0;
@@ -63,7 +63,7 @@ fn the_backlog_of_compactions_does_not_grow_with_the_number_of_writers() {
     }
 }
 
-/// At any rate, with values of any size, however often clients compact and however long compactions pause.
+/// Compaction must keep up for any write rate, value size, compaction frequency and compaction pause.
 #[test]
 fn a_compaction_ends_before_clients_have_written_as_much_again() {
     for seed in 0..12 {
@@ -76,7 +76,7 @@ fn a_compaction_ends_before_clients_have_written_as_much_again() {
         config.limits.upkeep = pick(&[2, 3]);
         let mut one = OneMember::start(config, Vec::new());
         let visits = |value: usize| 1 + value as u64 / 4096;
-        // Bounds of compactions, and the weight of all writes before which each must have ended.
+        // `deadlines` holds each unfinished compaction's revision, and the value of `written` by which it must finish.
         let (mut due, mut written, mut held): (Vec<(i64, u64)>, u64, u64) = (Vec::new(), 0, 0);
         for _ in 0..150 {
             let (writers, value) = (pick(&[0, 1, 5, 40, 300]) as u64, pick(&[1, 1, 1, 10_000]));
@@ -91,7 +91,7 @@ fn a_compaction_ends_before_clients_have_written_as_much_again() {
                 held = one.records().records() as u64 + one.records().bytes_total() / 4096;
             }
             if writers > 0 && pick(&[0, 0, 1]) == 1 {
-                // One can be under way, and the others share the next.
+                // At most one compaction is running; all queued compactions share the next pass.
                 let bound = one.compact_all();
                 due.push((bound, written + held));
             }
@@ -131,7 +131,7 @@ fn compactions_that_share_a_walk_leave_and_hash_the_same() {
                         store.begin().delete(&key);
                     }
                     7..9 => {
-                        // Fails if nothing was written since the last.
+                        // Fails harmlessly if the revision is already compacted.
                         store.compact(revision - i64::from(key[0] % 3)).ok();
                     }
                     _ => {

@@ -1,4 +1,4 @@
-//! No committed entry brings a member down: it would bring down all members, at every start.
+//! No committed entry may crash a member: it would crash every member, and again at every restart.
 use crate::one_member::member;
 use bytes::Bytes;
 use detcd_core::state::State;
@@ -123,7 +123,7 @@ fn request(rng: &mut Rng) -> InternalRaftRequest {
         9 => request.lease_revoke = Some(LeaseRevokeRequest { id: number(rng) }),
         10 => {
             let member_id = number(rng) as u64;
-            // The alarm that ends all writing comes late or never.
+            // Raise CORRUPT (2) only rarely, because it blocks all further writes.
             let alarm = if rng.below(50) == 0 { 2 } else { small(rng) % 2 };
             request.alarm = Some(AlarmRequest { action: small(rng), member_id, alarm });
         }
@@ -175,7 +175,7 @@ fn two_members_apply_random_entries_alike() {
             assert_eq!(format!("{first:?} {changes:?}"), format!("{second:?} {others:?}"), "{entry:?}");
             changed += changes.len();
             refused += usize::from(first.outcome.is_err());
-            // One member compacts all the while, the other never gets to it.
+            // Only one member runs physical compaction, which must not affect the results.
             one.store.compact_step(3);
         }
     }

@@ -1,4 +1,5 @@
-//! Users and roles in the replicated state: an entry names its user, and every member decides alike.
+//! Users and roles in the replicated state. Each entry names its user, so every member makes the same authorization
+//! decision.
 use detcd_core::{
     ClientError, ClusterId, Config, Member, MemberId, Outcome, Reply, Rng,
     auth::{TokenChange, base64},
@@ -18,7 +19,7 @@ use detcd_proto::{
     raftpb::Entry,
 };
 
-/// A state and the index of the last entry.
+/// A replicated state, and the index of the last entry applied to it.
 struct World {
     state: State,
     index: u64,
@@ -47,13 +48,13 @@ impl World {
         (applied.outcome, applied.event)
     }
 
-    /// By a user who has just been authenticated.
+    /// Applies `request` as user `name`, authenticated at the current auth revision.
     fn by(&mut self, name: &str, request: Ask) -> Result<Reply, ClientError> {
         let revision = self.state.auth.revision();
         self.apply(request, name, revision).0
     }
 
-    /// Root, and `ann` with the role `r`; auth is on.
+    /// A state with auth enabled and two users: `root`, and `ann` with the role `r`.
     fn with_people() -> World {
         let mut world = World::new();
         for request in [

@@ -1,10 +1,11 @@
-//! Flipped bits, lost sectors and interrupted writes: no record that was synced is lost silently.
+//! Bit flips, lost sectors and torn writes: no fsynced record is lost silently.
 use super::*;
 
-/// Zeros behind the log, as in a preallocated file.
+/// The number of zero bytes after the last record, as in a preallocated file.
 const ZEROS: usize = 600;
 
-/// Writes that differ in the number of their entries, and in the sectors that they cross. One value has sectors of zeros.
+/// A WAL whose writes differ in entry count and in the sector boundaries that they cross. One value contains all-zero
+/// sectors.
 fn varied(has_stamps: bool) -> Files {
     let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
     if !has_stamps {
@@ -26,7 +27,7 @@ fn varied(has_stamps: bool) -> Files {
     files
 }
 
-/// Two entries in each segment.
+/// A WAL with several segments of two entries each.
 fn segmented() -> Files {
     let (mut files, mut writer) = (Files::default(), Writer::create(&META, 150));
     for index in 1..=7 {
@@ -42,7 +43,7 @@ fn left(files: &Files) -> Account {
     account(&segments, &Base::default(), true, SeededBugs::NONE)
 }
 
-/// Either damage is reported, and the whole log can still be salvaged, or nothing is missing.
+/// After any bit flip, either replay loses nothing, or it reports damage and salvage recovers every entry.
 #[test]
 fn any_flipped_bit_is_found_and_put_right() {
     for mut files in [varied(true), varied(false), segmented()] {
@@ -51,7 +52,7 @@ fn any_flipped_bit_is_found_and_put_right() {
         let (mut harmless, mut found) = (0, 0);
         for segment in 0..files.0.len() {
             for bit in 0..files.0[segment].1.len() * 8 {
-                // Of a value's zeros and those behind the log, a few are enough.
+                // In long stretches of zeros (inside a value or after the last record), test only a sample of the bits.
                 let around = bit.saturating_sub(800) / 8..(bit / 8 + 100).min(files.0[segment].1.len());
                 if bit % 97 != 0 && files.0[segment].1[around].iter().all(|byte| *byte == 0) {
                     continue;
@@ -77,12 +78,12 @@ fn any_flipped_bit_is_found_and_put_right() {
                 files.0[segment].1[bit / 8] ^= 1 << (bit % 8);
             }
         }
-        // Padding and stamps have no meaning for a whole log, nor do some of the zeros behind it.
+        // Flips in padding, in stamps and in some of the trailing zeros are harmless in an otherwise intact WAL.
         assert!(found > 3 * harmless / 4, "{found} found, {harmless} harmless");
     }
 }
 
-/// The sectors of a file from `from` on that the choice names are zeros, as if they had never been written.
+/// Zeroes the sectors from offset `from` on that `lost` selects, as if they had never been written.
 fn lose_sectors(bytes: &mut [u8], from: usize, lost: impl Fn(usize) -> bool) {
     for (sector, at) in (from / 512 * 512..bytes.len()).step_by(512).enumerate() {
         if lost(sector) {
@@ -92,7 +93,7 @@ fn lose_sectors(bytes: &mut [u8], from: usize, lost: impl Fn(usize) -> bool) {
     }
 }
 
-/// The missing sector held one bit of the record. It is not taken for a flipped one.
+/// A missing sector that held a single set bit must not be mistaken for a bit flip.
 #[test]
 fn a_missing_sector_with_one_bit_is_no_damage() {
     let mut cut = 0;
@@ -116,7 +117,7 @@ fn a_missing_sector_with_one_bit_is_no_damage() {
 }
 
 proptest! {
-    /// Any sectors of the last write can be missing when the power fails. The member starts with all writes before it.
+    /// A power loss can drop any sectors of the last write. Recovery must keep all earlier writes.
     #[test]
     fn an_interrupted_write_is_cut_off(
         writes in proptest::collection::vec(proptest::collection::vec(0usize..1500, 1..6), 1..12),
@@ -132,7 +133,7 @@ proptest! {
             writer.save(&entries, Some(&state(1, index - 1)));
             files.write(&mut writer);
             if torn_before && number == writes.len() / 2 && number + 1 < writes.len() {
-                // An earlier power failure, and the member has started again.
+                // Simulate an earlier power loss and a restart.
                 lose_sectors(&mut files.0[0].1, synced, |sector| lost >> (sector % 31) & 2 != 0);
                 let log = files.read().unwrap();
                 files.0[0].1.truncate(log.tail.good_bytes as usize);
@@ -146,7 +147,7 @@ proptest! {
         let acknowledged = if synced == 0 { Vec::new() } else { before.read().unwrap().entries };
         let end = files.0[0].1.len();
         files.0[0].1.resize(end + zeros, 0);
-        // The first write makes the file, and is whole before the file has its name.
+        // The first write cannot be torn: it is complete before the file gets its final name.
         if synced > 0 {
             lose_sectors(&mut files.0[0].1, synced, |sector| lost >> (sector % 32) & 1 != 0);
             let log = files.read().unwrap();
@@ -155,7 +156,7 @@ proptest! {
         }
     }
 
-    /// A page that was synced and reads as zeros is damage, if a later write shows that it was synced.
+    /// A zeroed page is damage, not a torn tail, if a later write proves that the page was fsynced.
     #[test]
     fn a_lost_page_in_the_middle_is_damage(pages in 3usize..8, lost in any::<usize>(), size in 0usize..400) {
         let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
@@ -171,12 +172,13 @@ proptest! {
         files.0[0].1[lost..lost + 4096].fill(0);
         prop_assert!(files.read().is_err());
         let left = left(&files).kept.len();
-        // The page, and the records that reach into it.
+        // Salvage loses only the records that overlap the zeroed page.
         prop_assert!(left + 4096 / (size + 50) + 4 > whole.entries.len(), "{} of {}", left, whole.entries.len());
     }
 }
 
-/// No checksum covers the first record after a hole, so it counts only in a sector that shows no damage.
+/// The CRC of the first record after a hole cannot be verified, so salvage keeps that record only if its sector shows
+/// no damage.
 #[test]
 fn a_changed_entry_after_a_hole_in_its_sector_is_not_kept() {
     let mut files = varied(true);

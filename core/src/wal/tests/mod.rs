@@ -24,7 +24,7 @@ fn state(term: u64, commit: u64) -> raftpb::HardState {
     raftpb::HardState { term, vote: 1, commit }
 }
 
-/// The segments as files, as a log writer would leave them.
+/// In-memory segment files, as the driver's WAL writer would leave them on disk.
 #[derive(Clone, Default)]
 struct Files(Vec<(SegmentName, Vec<u8>)>);
 
@@ -147,7 +147,7 @@ fn logs_of_real_members_are_read_and_written_again_byte_for_byte() {
         reader.segment(SegmentName::default(), content, true).unwrap();
         let log = reader.finish().unwrap();
         assert_eq!((log.metadata.node_id, log.metadata.cluster_id), (number(1), number(2)), "{version}");
-        // The member was asked before its last entries, those of users and roles among them.
+        // The expected index was queried before the member wrote its last entries, which include users and roles.
         assert!(log.entries.last().unwrap().index >= number(3), "{version}");
         assert_eq!(log.hard_state.term, number(4), "{version}");
         assert!(log.hard_state.commit <= log.entries.last().unwrap().index, "{version}");
@@ -220,7 +220,7 @@ fn segments_are_consecutive_and_share_one_checksum_chain() {
     assert!(first_index > 1);
     assert_eq!(files.read().unwrap_err().why, Why::SegmentMissing { expected_seq: 2 });
     files.0.insert(2, third);
-    // A changed byte breaks the chain.
+    // A changed byte breaks the CRC chain.
     let second = &mut files.0[1].1;
     let data = second.windows(8).position(|eight| eight.iter().all(|byte| *byte == eight[0] && *byte != 0));
     second[data.unwrap()] ^= 1;
@@ -244,7 +244,7 @@ fn a_log_cut_anywhere_keeps_every_whole_record() {
         let whole = *ends.iter().filter(|end| **end <= cut).max().unwrap();
         assert_eq!(log.tail.good_bytes, whole as u64, "cut at {cut}");
         assert_eq!(log.tail.torn, whole != cut, "cut at {cut}");
-        // The same cut in a closed segment is no torn end.
+        // A partial record in any segment but the last is damage, not a torn tail.
         if whole != cut {
             assert!(
                 Reader::new(SeededBugs::NONE)
@@ -278,7 +278,7 @@ fn a_sector_of_zeros_is_a_tear_and_a_flipped_bit_is_damage() {
     );
 }
 
-/// If a record's last zeros begin a sector, the next record in it shows that the sector was written.
+/// If a record's trailing zeros start a sector, the next record proves that the sector was written.
 #[test]
 fn a_flipped_bit_is_damage_where_a_records_end_begins_a_sector() {
     let mut crossed = 0;
@@ -308,13 +308,13 @@ fn a_log_has_one_owner() {
     let mut other = Files::default();
     other.write(&mut Writer::create(&Metadata { node_id: 8, cluster_id: 9 }, BIG));
     let next = SegmentName { seq: 1, first_index: 21 };
-    // The chain of the other log begins at zero, which a reader in the middle of a chain rejects.
+    // The other WAL's CRC chain starts at zero, which a reader in the middle of a chain rejects.
     assert_eq!(reader.segment(next, &other.0[0].1, true).unwrap_err().why, Why::Crc);
     assert_eq!(Reader::new(SeededBugs::NONE).finish().unwrap_err().why, Why::MetadataMissing);
 }
 
 proptest! {
-    /// Hostile bytes cause no panic, and no allocation by a length that is not there.
+    /// Arbitrary bytes cause no panic, and no allocation based on a bogus length.
     #[test]
     fn any_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
         let mut reader = Reader::new(SeededBugs::NONE);
@@ -328,7 +328,7 @@ proptest! {
 #[test]
 fn a_damaged_record_is_accepted() {
     let (name, mut content) = twenty().0.remove(0);
-    // The entries' data are runs of one byte, so this is inside the tenth.
+    // Each entry's payload repeats one byte, so this offset is inside the tenth entry.
     let at = content.windows(30).position(|run| run == [11; 30]).unwrap() + 8;
     content[at] ^= 4;
     let read = |bugs| {
@@ -342,7 +342,7 @@ fn a_damaged_record_is_accepted() {
     assert_ne!(log.entries, twenty().read().unwrap().entries);
 }
 
-/// Forty entries, a few to a segment, with marks at 9 and 24 set after entries 15 and 30.
+/// A WAL with forty entries, a few per segment. Checkpoint marks for indexes 9 and 24 follow entries 15 and 30.
 fn marked() -> Files {
     let mut files = Files::default();
     let mut writer = Writer::create(&META, 300);
@@ -416,7 +416,7 @@ fn a_log_begins_at_its_first_segment_that_is_left() {
 #[test]
 fn entries_after_a_checkpoint_must_be_there() {
     let whole = marked();
-    // The mark at 9 was set after entry 15.
+    // The checkpoint mark for index 9 was written after entry 15.
     let at = whole.0.iter().rposition(|(name, _)| name.first_index <= 15).unwrap();
     let log = Files(whole.0[at..].to_vec()).read().unwrap();
     let first = log.entries[0].index;
@@ -458,8 +458,8 @@ fn entries_may_continue_after_a_mark() {
     assert_eq!(files.0.last().unwrap().0.first_index, 104);
 }
 
-/// The disk has lost entries that this member had acknowledged, and the leader sends them again in two messages.
-/// A start between the two goes back to the last entry known to be committed.
+/// The disk has lost acknowledged entries, and the leader resends them in two messages. A restart between the two
+/// messages truncates the log to the last entry known to be committed.
 #[test]
 fn a_lost_tail_that_was_sent_again_is_no_gap() {
     for (segment_bytes, restarts) in [(BIG, false), (1, false), (BIG, true)] {
@@ -483,7 +483,7 @@ fn a_lost_tail_that_was_sent_again_is_no_gap() {
     }
 }
 
-/// A snapshot at 15 replaces a log of twenty entries: those from 15 on were never committed.
+/// A snapshot at index 15 replaces a log of twenty entries. Entries 15 to 20 were never committed.
 #[test]
 fn an_installed_snapshot_drops_conflicting_entries() {
     let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
@@ -508,8 +508,8 @@ fn an_installed_snapshot_drops_conflicting_entries() {
     assert_eq!((log.entries[0].index, log.gap), (16, Some(Gap { have: 9, found: 16 })));
     assert_eq!((log.check(start), Writer::resume(&log, BIG).take()), (Ok(()), None));
 
-    // The mark is there, but the hard state that makes it count is torn: the old log continues, without the entries
-    // known to conflict.
+    // The snapshot's mark is on disk, but the hard state that commits it is torn. The old log remains, without the
+    // entries known to conflict.
     let mut half = Writer::create(&META, BIG);
     half.restore(&restored);
     let mark = half.take().unwrap().1.len() - Writer::create(&META, BIG).take().unwrap().1.len();
@@ -561,8 +561,8 @@ fn an_entry_below_the_first_one_shows_a_loss() {
     assert_eq!(log.check(Start::default()), Ok(()), "the log has its first entry");
 }
 
-/// A member whose checkpoints are all damaged gets everything from its leader. Its old entries stay in the files, and its
-/// next start continues with those after the leader's checkpoint.
+/// A member whose checkpoints are all damaged gets a snapshot from the leader. Its old entries stay in the WAL, and its
+/// next restart replays the entries after that snapshot.
 #[test]
 fn segments_with_entries_that_a_start_needs_are_not_obsolete() {
     let mut files = twenty();
@@ -585,7 +585,8 @@ fn segments_with_entries_that_a_start_needs_are_not_obsolete() {
     assert_eq!(obsolete_segments(&names, 17), []);
 }
 
-/// A leader never sends an entry that the member has. Another term at the same index is a conflict, not a loss.
+/// A leader never sends an entry that the member has, so a repeated entry proves data loss. A different term at the
+/// same index is an ordinary conflict.
 #[test]
 fn an_entry_written_again_shows_a_loss() {
     let read = |term| {

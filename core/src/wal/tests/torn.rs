@@ -1,4 +1,5 @@
-//! A torn write always starts, and other damage is never truncated where the file can tell: with stamps, without, and mixed.
+//! Recovery always accepts a torn write, and never truncates damage that is distinguishable from one. Covers WALs
+//! written by detcd (with write stamps), by etcd (without), and by both.
 use super::*;
 use crate::{
     Rng,
@@ -9,19 +10,19 @@ use core::ops::Range;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writers {
     Stamped,
-    /// etcd, which does not fsync a write that only raises the commit index.
+    /// Writes like etcd: no stamps, and no fsync after a write that only raises the commit index.
     Unstamped,
     Mixed,
 }
 
 struct Wal {
     bytes: Vec<u8>,
-    /// The bytes between two fsyncs, each with the last index before them.
+    /// The byte ranges between consecutive fsyncs, each with the last entry index before the range.
     windows: Vec<(Range<usize>, u64)>,
     last_index: u64,
 }
 
-/// `fill`: the bytes of the entries' data.
+/// Generates a random WAL. Every entry's payload repeats the byte `fill`.
 fn generate(rng: &mut Rng, writers: Writers, windows: u64, size_max: u64, fill: u8) -> Wal {
     let mut wal = Wal { bytes: Vec::new(), windows: Vec::new(), last_index: 0 };
     let mut is_etcd = writers == Writers::Unstamped;
@@ -68,7 +69,7 @@ fn any_sectors_of_the_last_write_can_be_missing() {
         let sectors: Vec<usize> = (window.start / SECTOR * SECTOR..window.end).step_by(SECTOR).collect();
         for missing in 0..1 << sectors.len() {
             let mut bytes = wal.bytes.clone();
-            // Zeros of a preallocated file follow, or the file ends in the write.
+            // Test both endings: preallocated zeros follow the write, or the file ends inside it.
             let len = window.start + rng.below(2 * window.len() as u64) as usize;
             bytes.resize(window.end + SECTOR, 0);
             for (_, at) in sectors.iter().enumerate().filter(|(bit, _)| missing >> bit & 1 == 1) {
@@ -85,8 +86,8 @@ fn any_sectors_of_the_last_write_can_be_missing() {
     }
 }
 
-/// The file cannot tell if the first damaged frame has a sector of zeros, as in a torn write, and no intact frame shows a
-/// later write. A frame of the last write shows it by its stamp; without stamps, it takes two intact writes.
+/// Damage is indistinguishable from a torn write if the first damaged frame has an all-zero sector and no intact frame
+/// proves a later write. With stamps, one frame of the last write is proof; without stamps, it takes two intact writes.
 #[test]
 fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
     let (mut refused, mut truncated) = (0, 0);
@@ -116,7 +117,7 @@ fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
                     };
                     let end = log.tail.good_bytes as usize;
                     if end >= wal.bytes.len() || bytes[..end] != wal.bytes[..end] {
-                        // Nothing is lost, or the whole WAL is another one of this member.
+                        // Either nothing is lost, or the first block was replaced by another valid WAL of this member.
                         assert!(at == 0 || log.last_index() == wal.last_index, "seed {seed}, byte {at}");
                         continue;
                     }
@@ -138,7 +139,7 @@ fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
     assert!(refused > 10 * truncated && truncated > 30, "{refused} refused, {truncated} truncated");
 }
 
-/// The frames after the hole have the stamp that the torn write would have.
+/// Stamps wrap around after seven writes, so the frames after the hole have the stamp that a torn write would have.
 #[test]
 fn seven_lost_writes_are_no_torn_write() {
     let mut told = 0;
@@ -172,7 +173,7 @@ fn a_torn_value_may_hold_frames() {
     }
 }
 
-/// Recordings of all layouts hold this checksum.
+/// Recordings of every format version store this checksum, so it must not change.
 #[test]
 fn padding_is_left_out_of_the_checksum_of_a_write() {
     let mut writer = Writer::create(&META, BIG);

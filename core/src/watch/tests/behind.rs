@@ -1,7 +1,7 @@
-//! Slow watchers: after a jump of the state, on a full stream, and with a long past to read.
+//! Tests of lagging watchers: after an installed snapshot, on a full stream, and with a long history to read.
 use super::*;
 
-/// No event is lost or repeated, and watchers of a later start keep waiting.
+/// No event is lost or repeated, and watchers with a future start revision keep waiting.
 #[test]
 fn watchers_catch_up_over_a_jump() {
     let mut world = World::new();
@@ -72,13 +72,13 @@ fn a_full_stream_catches_up_later_and_delays_no_other() {
         world.replies()[2..],
         ["1 #0 @2 put a=1@2", "2 #0 @2 put a=1@2", "2 #0 @3 put a=2@3", "2 #0 @4 put a=3@4"]
     );
-    // A stream that does not read causes no work.
+    // A stream whose client does not read must not keep the hub busy.
     assert!(world.wake.is_none_or(|wake| wake > world.now));
     world.sink.room.insert(A, 1);
     world.turn([HubInput::Room { stream: A }]);
     world.put("a", "4");
     assert_eq!(world.replies(), ["1 #0 @4 put a=2@3 put a=3@4", "2 #0 @5 put a=4@5"]);
-    // Compaction passes it while it does not read.
+    // Compact past the watcher's next revision while its client is not reading.
     world.put("a", "5");
     world.compact(6);
     world.sink.room.clear();
@@ -118,7 +118,7 @@ fn watchers_with_much_to_read_do_not_delay_a_turn() {
         let changes: Vec<(&str, Option<&str>)> = keys.iter().map(|key| (&key[..], Some("v"))).collect();
         world.write(&changes);
     }
-    // Each range is different and contains all keys, so every watcher scans the log itself.
+    // The ranges all differ and each contains every key, so no two watchers share a scan.
     world.turn((0..30).map(|number| {
         let create = WatchCreateRequest { filters: vec![0], ..create("a", &format!("z{number}"), 2) };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -149,7 +149,7 @@ fn slow_watchers_that_read_the_same_are_served_together() {
     world.sink.room.clear();
     world.turn([HubInput::Room { stream: A }]);
     let replies = world.replies();
-    // The third watcher first gets the slice that the others have read.
+    // The third watcher first gets the cached batch that the first two watchers received.
     let rest = |id| format!("1 #{id} @4 put a=3@4");
     assert_eq!(replies, ["1 #2 @4 put a=1@2 put a=2@3".into(), rest(0), rest(1), rest(2)]);
     assert_eq!(world.hub.census().slow, 0);

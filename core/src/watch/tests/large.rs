@@ -1,4 +1,4 @@
-//! Large revisions and many watchers: the number of turns and of encodings stands for the cost.
+//! Tests with large revisions and many watchers. Cost is measured by counting turns and encodings.
 use super::*;
 
 const BUDGET: usize = 64;
@@ -8,7 +8,7 @@ fn key(number: usize) -> String {
     format!("k{number:05}")
 }
 
-/// One revision per key.
+/// A world with `KEY_COUNT` keys, each written in a separate revision.
 fn filled(bugs: SeededBugs) -> World {
     let mut world =
         World::limited(bugs, 10_000, Limits { watch_fan_out_changes: BUDGET, ..Limits::default() });

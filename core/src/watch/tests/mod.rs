@@ -35,11 +35,11 @@ const B: StreamId = StreamId(2);
 #[derive(Default)]
 struct Recorder {
     lines: Vec<String>,
-    /// The event replies that a stream still takes; without an entry, any number.
+    /// How many more event replies each stream accepts. A stream without an entry has no limit.
     room: BTreeMap<StreamId, usize>,
-    /// The number of deferred drafts.
+    /// The number of encodings that the hub has deferred.
     deferred: usize,
-    /// Accepted replies, as an outbox holds them.
+    /// Accepted replies, kept alive as a real outbox would until the client reads them.
     unread: Vec<SharedReply>,
 }
 
@@ -57,7 +57,7 @@ fn encode(mut draft: Draft) -> Arc<dyn Deferred> {
     Arc::new(Encoded(core::iter::repeat_with(|| draft.encode_slice(&limits)).flatten().next().unwrap()))
 }
 
-/// The response to one of the watchers.
+/// Decodes the response that watcher `watch_id` gets from a shared reply.
 fn response_to(watch_id: i64, reply: &SharedReply) -> WatchResponse {
     let Poll::Ready(Some(bytes)) = reply.events.clone().poll_take(&mut Context::from_waker(Waker::noop()))
     else {
@@ -128,7 +128,7 @@ struct World {
     sink: Recorder,
     now: Moment,
     leader: Option<MemberId>,
-    /// The result of the last turn.
+    /// When the hub wants its next turn.
     wake: Option<Moment>,
 }
 
@@ -221,7 +221,8 @@ impl World {
         self.turn([HubInput::StateUpdate(update)]);
     }
 
-    /// Applies these puts and a compaction as one jump, as an installed snapshot does.
+    /// Applies the puts and an optional compaction, and publishes the result without a list of changes, as an installed
+    /// snapshot does.
     fn jump(&mut self, puts: &[(&str, &str)], compacted: Option<i64>) {
         for (key, value) in puts {
             let mut write = self.store.begin();
@@ -235,7 +236,7 @@ impl World {
         self.publish(Vec::new(), true);
     }
 
-    /// One revision with these changes; a key without a value is deleted.
+    /// Writes `changes` as one revision. A key without a value is deleted.
     fn write(&mut self, changes: &[(&str, Option<&str>)]) {
         let mut write = self.store.begin();
         for (key, value) in changes {
@@ -372,7 +373,7 @@ fn a_key_recreated_in_the_same_revision_has_no_previous_value() {
     world.write(&[("a", None), ("a", Some("2"))]);
     let replies = ["1 #0 @1 created", "1 #0 @2 put a=1@2", "1 #0 @3 del a=@3 was 1 put a=2@3"];
     assert_eq!(world.replies(), replies);
-    // The same events come from the past.
+    // A watcher that catches up from history gets the same events.
     world.create(A, WatchCreateRequest { prev_kv: true, ..create("a", "", 3) });
     assert_eq!(world.replies(), ["1 #1 @3 created", "1 #1 @3 del a=@3 was 1 put a=2@3"]);
 }
@@ -455,7 +456,7 @@ fn idle_watchers_that_asked_get_progress_notifications() {
     assert_eq!(world.replies(), ["1 #0 @2", "1 #1 @2"]);
 }
 
-/// Like an outbox, it takes any number of watchers as one reply, unless it is full.
+/// A sink that, like a real outbox, accepts a shared reply for any number of watchers unless it is full.
 #[derive(Default)]
 struct Replies {
     watch_ids: Vec<Vec<i64>>,
@@ -649,7 +650,7 @@ mod seeded {
     use super::*;
     use crate::SeededBug;
 
-    /// The replies with the bug and without it.
+    /// Runs a scenario with and without the seeded bug, and returns the replies of both runs.
     fn both(bug: SeededBug, run: impl Fn(&mut World)) -> [Vec<String>; 2] {
         [SeededBugs::only(bug), SeededBugs::NONE].map(|bugs| {
             let mut world = World::with(bugs, 10_000);

@@ -1,4 +1,4 @@
-//! Compares the hub, with small limits, with a model that filters the list of all changes for each watcher.
+//! Checks a hub with small limits against a reference model, which filters the list of all changes for each watcher.
 use super::*;
 use crate::store::Change;
 
@@ -6,7 +6,8 @@ const KEYS: [&str; 8] = ["a", "aa", "ab", "b", "ba", "c", "d", "e"];
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Revisions of one state update. An operation is a put of a key, or the deletion of some keys from it on.
+    /// One state update. Each revision is a list of `(key, key_count)` operations: a count of 0 puts the key, and any
+    /// other count deletes that many keys starting at it.
     Update {
         revisions: Vec<Vec<(usize, usize)>>,
         is_skipped: bool,
@@ -55,19 +56,20 @@ fn range_end(key: usize, width: usize) -> &'static str {
 struct Watched {
     stream: StreamId,
     request: WatchCreateRequest,
-    /// Everything below this revision has been received.
+    /// The watcher has received every event below this revision.
     next: i64,
     is_created: bool,
     is_ended: bool,
 }
 
-/// Checks each reply when it is sent.
+/// The reference model. As the hub's sink, it checks each reply when it is sent.
 #[derive(Default)]
 struct Model {
     changes: Vec<Change>,
-    /// The bounds of compactions, at which events may lack their previous value or be superseded.
+    /// The compaction revisions. Events at these revisions are not compared: they may lack their previous value or be
+    /// superseded.
     compactions: Vec<i64>,
-    /// By watch id, which is unique across streams.
+    /// The watchers by watch ID, which this test keeps unique across streams.
     watched: BTreeMap<i64, Watched>,
     room: BTreeMap<StreamId, usize>,
 }

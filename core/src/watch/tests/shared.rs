@@ -1,7 +1,7 @@
 //! Encoded events, and the watchers that share them.
 use super::*;
 
-/// Watchers of one revision, with and without the pairs before, on two streams.
+/// Creates watchers with and without `prev_kv` on two streams, then writes one revision.
 fn watchers_with_different_options(world: &mut World) {
     world.put("a", "1");
     for stream in [A, B] {

@@ -1,4 +1,5 @@
-//! One replica for tests: its disk takes no time unless told otherwise, and the other members agree to everything.
+//! A test harness for one replica. By default, its disk writes complete instantly and its mock peers accept every
+//! request.
 use crate::paced::Paced;
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Reply, SeededBugs,
@@ -20,29 +21,30 @@ pub fn member(id: u64, name: &str) -> Member {
     }
 }
 
-/// Member 1, alone or with two others that agree to everything.
+/// The replica of member 1, either alone or with two mock peers that grant every vote and ack every append.
 pub struct OneMember {
     pub config: Config,
     pub replica: Paced,
     pub now: Moment,
     pub replies: Vec<Reply>,
     pub errors: Vec<ClientError>,
-    /// The whole log, in one segment.
+    /// The whole WAL, as one segment.
     pub log: Vec<u8>,
-    /// If set, writes end only when the test says so: the finished ones that were not reported.
+    /// If set, WAL writes do not complete automatically: their numbers collect here until the test reports them as
+    /// persisted.
     pub waits: Option<Vec<u64>>,
     /// Proposals that were forwarded to another leader.
     pub forwarded: Vec<InternalRaftRequest>,
     pub notes: Vec<String>,
-    /// The keyspaces of spills that the test has not answered.
+    /// The keyspace of each `Effect::Spill` that the test has not completed yet.
     pub spills: Vec<Keyspace>,
-    /// The indexes of checkpoints that the test has not answered.
+    /// The indexes of requested checkpoints that the test has not completed yet.
     pub checkpoints: Vec<u64>,
     /// The reason of `Effect::Halt`.
     pub halted: Option<String>,
-    /// One of the others that never answers.
+    /// The ID of a peer that never responds.
     pub silent: Option<u64>,
-    /// None of the others answers.
+    /// If set, no peer responds.
     pub is_mute: bool,
 }
 
@@ -89,7 +91,7 @@ impl OneMember {
         OneMember::start(self.config, self.log)
     }
 
-    /// Takes a turn and all that follow from it.
+    /// Runs one turn, and all follow-up turns that its effects cause.
     pub fn turn(&mut self, inputs: Vec<Input>) {
         let mut effects = Effects::default();
         self.replica.turn(self.now, inputs.into_iter(), &mut effects);
@@ -124,7 +126,7 @@ impl OneMember {
         }
     }
 
-    /// The answer of another member.
+    /// The mock peer's response to `message`, if any.
     fn answered(&mut self, message: &Message) -> Option<Input> {
         if self.is_mute || self.silent == Some(message.to) {
             return None;

@@ -1,30 +1,31 @@
-//! A cluster that a script drives: each member has a clock of its own, and messages wait until the script moves them.
+//! A Raft cluster driven by a script. Each member has a separate clock, and messages stay queued until the script
+//! delivers them.
 //!
-//! | command | |
+//! | command | effect |
 //! |---|---|
-//! | `cluster n=3 [spare=1] [disk=manual] [prevote=off] [bytes=N] [inflight=N] [uncommitted=N]` | members 1 to n vote, spare ones are in no membership yet. By default a write is durable at once |
+//! | `cluster n=3 [spare=1] [disk=manual] [prevote=off] [bytes=N] [inflight=N] [uncommitted=N]` | members 1 to n are voters; spare members have not joined yet. By default a write is durable immediately |
 //! | `node 2 terms=1,1,2 [term=2] [vote=1] [commit=1] [base=I/T]` | restarts member 2 with this log |
-//! | `campaign 1` | fires its election timer |
-//! | `elect 1` | the same, then `settle`; shows nothing |
-//! | `settle` | delivers and persists until nothing is left to |
-//! | `tick 1 300ms` | moves its clock and fires each timer in its turn |
+//! | `campaign 1` | fires member 1's election timer |
+//! | `elect 1` | `campaign`, then `settle`, without output |
+//! | `settle` | delivers messages and completes writes until the cluster is idle |
+//! | `tick 1 300ms` | advances member 1's clock and fires its timers in order |
 //! | `propose 1 a b` | proposes entries in one turn |
-//! | `read 1 ctx=7` | asks for the read index |
+//! | `read 1 ctx=7` | requests a read index |
 //! | `transfer 1 [to=2]` | transfers the leadership |
-//! | `conf-change 1 v4 l5 r1 [explicit]`, `conf-change 1 leave` | adds a voter or learner, removes |
-//! | `deliver all`, `deliver 1->2 [first=N]`, `deliver 1->2,3` | in the order sent, one turn per link for the latter two |
-//! | `drop all`, `drop 1->2 [first=N]`, `repeat 1->2`, `queue` | loses, doubles, shows messages |
-//! | `append 1->2 term=3 prev=2/1 [terms=1,1] [commit=5]` | delivers an append that 1 may have sent once |
-//! | `snap 1->2 term=3 at=2/1 [voters=1,2] [learners=] [outgoing=]` | the same with a snapshot |
-//! | `cut 3`, `heal 3` | loses messages from and to it when they are sent |
-//! | `persist 2` | finishes its write under way (`disk=manual`) |
-//! | `crash 2 [kept]`, `crash 2 torn`, `restart 2` | of the write under way nothing is kept, or everything, or all but the hard state at its end |
-//! | `lost 1 2` | tells 1 that its connection to 2 broke |
-//! | `checkpoint 1 [keep=N]` | makes the applied state a snapshot, and drops all but the last N applied entries from the log |
-//! | `restore 3` | the data of the snapshot that 3 needs is durable there |
-//! | `shipped 1->3 at=5 [failed]` | tells 1 the result of its snapshot |
-//! | `status [1]` | |
-//! | `quietly COMMAND` | shows nothing |
+//! | `conf-change 1 v4 l5 r1 [explicit]`, `conf-change 1 leave` | adds a voter or learner, removes a member, or leaves the joint configuration |
+//! | `deliver all`, `deliver 1->2 [first=N]`, `deliver 1->2,3` | delivers in send order; a named link takes one turn |
+//! | `drop all`, `drop 1->2 [first=N]`, `repeat 1->2`, `queue` | drops, duplicates or prints queued messages |
+//! | `append 1->2 term=3 prev=2/1 [terms=1,1] [commit=5]` | injects a `MsgApp` that member 1 could have sent earlier |
+//! | `snap 1->2 term=3 at=2/1 [voters=1,2] [learners=] [outgoing=]` | injects a `MsgSnap` |
+//! | `cut 3`, `heal 3` | starts or stops dropping newly sent messages from and to member 3 |
+//! | `persist 2` | completes member 2's in-flight write (`disk=manual`) |
+//! | `crash 2 [kept]`, `crash 2 torn`, `restart 2` | the in-flight write is lost, kept, or kept without its final hard state |
+//! | `lost 1 2` | tells member 1 that its connection to member 2 broke |
+//! | `checkpoint 1 [keep=N]` | snapshots the applied state, and compacts the log to the last N applied entries |
+//! | `restore 3` | reports that the snapshot offered to member 3 is durable there |
+//! | `shipped 1->3 at=5 [failed]` | reports the result of a snapshot transfer to member 1 |
+//! | `status [1]` | prints the Raft status |
+//! | `quietly COMMAND` | runs a command without output |
 use super::show;
 use crate::raft_machine::{Disk, Machine, Settings, torn, voters};
 use bytes::Bytes;
@@ -51,13 +52,13 @@ pub struct Cluster {
 struct Node {
     machine: Machine,
     now: Moment,
-    /// The commit index that was shown last.
+    /// The last commit index printed for this member.
     commit: u64,
     /// A snapshot that was offered and is not restored yet.
     wanted: Option<SnapshotMetadata>,
 }
 
-/// The words of a command: plain ones in order, and `name=value` ones.
+/// A parsed script command: its positional words in order, and its `name=value` arguments.
 struct Words<'a> {
     plain: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
@@ -78,14 +79,14 @@ impl<'a> Words<'a> {
         self.named.get(name).map(|value| value.parse().expect("a number"))
     }
 
-    /// `index/term`.
+    /// Parses the argument `name` as `index/term`; `(0, 0)` if it is absent.
     fn place(&self, name: &str) -> (u64, u64) {
         let Some(text) = self.named.get(name) else { return (0, 0) };
         let (index, term) = text.split_once('/').expect("index/term");
         (index.parse().expect("an index"), term.parse().expect("a term"))
     }
 
-    /// Entries of these terms behind this index.
+    /// Builds one entry for each term in the `terms=` argument, starting at index `after + 1`.
     fn entries(&self, after: u64) -> Vec<Entry> {
         let terms = self.named.get("terms").copied().unwrap_or_default().split(',');
         let entry = |(term, index): (&str, u64)| Entry {
@@ -110,7 +111,7 @@ impl Cluster {
         Cluster { settings, ..Cluster::default() }
     }
 
-    /// Performs a command and returns everything that it led to.
+    /// Runs a script command and returns its output.
     pub fn command(&mut self, line: &str) -> String {
         self.out.clear();
         self.perform(line);
@@ -325,7 +326,7 @@ impl Cluster {
         }
     }
 
-    /// One turn: an input, `settle`, and everything that follows, shown line by line.
+    /// Runs one turn of a member: passes it `input`, then executes and prints everything that Raft emits.
     fn turn(&mut self, member: u64, input: impl FnOnce(&mut Raft, Moment) -> Vec<String>) {
         let now = self.node(member).now;
         let Some(mut raft) = self.machine(member).raft.take() else {
@@ -526,7 +527,7 @@ fn error<E: std::fmt::Display>(result: Result<(), E>) -> Vec<String> {
     result.err().map(|error| error.to_string()).into_iter().collect()
 }
 
-/// `1->2`, or `1->2,3`.
+/// Parses `1->2` or `1->2,3` into `(from, to)` pairs.
 fn links(text: &str) -> Vec<(u64, u64)> {
     let (from, to) = text.split_once("->").expect("1->2");
     let from = from.parse().expect("a sender");

@@ -1,7 +1,7 @@
-//! Golden tests of Raft: `tests/script/raft/*.txt` have commands with everything that each led to.
+//! Golden tests of Raft: `tests/script/raft/*.txt` hold commands and their expected output.
 //!
-//! A script has paragraphs of a command, `----`, and the output; `#` starts a comment. `UPDATE=1` rewrites the
-//! outputs, and the diff of the file is the diff of the behaviour. `cluster.rs` explains the commands.
+//! Each paragraph of a script is a command, `----`, and the output; `#` starts a comment. `UPDATE=1` rewrites the
+//! outputs, so the file's diff shows the change in behaviour. `cluster.rs` documents the commands.
 mod cluster;
 mod show;
 
@@ -60,13 +60,13 @@ fn every_script_has_its_recorded_output() {
     assert!(wrong.is_empty(), "UPDATE=1 records the new output\n{}", wrong.join("\n"));
 }
 
-/// Seeded bugs that `raft_sim` finds too seldom, or not at all: with the bug, a script has another output.
+/// Seeded bugs that `raft_sim` finds rarely or never. Each bug must change the output of a script.
 #[cfg(feature = "seeded-bugs")]
 mod bugs {
     use super::{Path, SeededBugs, fs, run};
     use detcd_core::SeededBug;
 
-    /// The bug adds the line `harm` to the output.
+    /// Asserts that `bug` adds `bad_line` to the output of the script `name`.
     fn goes_wrong(bug: SeededBug, name: &str, harm: &str) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/raft");
         let script =

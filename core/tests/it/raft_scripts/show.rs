@@ -1,4 +1,4 @@
-//! Messages, entries and states as one line each. Positions are `index/term`.
+//! Formats Raft messages, entries and states for script output. Log positions are printed as `index/term`.
 use detcd_core::raft::{Mode, Status, Write};
 use detcd_proto::Message as _;
 use detcd_proto::raftpb::{

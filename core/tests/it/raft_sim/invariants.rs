@@ -3,16 +3,16 @@ use detcd_core::raft::Raft;
 use detcd_proto::raftpb::{ConfState, Entry, SnapshotMetadata};
 use std::collections::BTreeMap;
 
-/// The durable log of one member: the index before it, and its entries.
+/// The durable log of one member: the index before its first entry, and its entries.
 pub type DiskLog<'a> = (u64, &'a [Entry]);
 
 #[derive(Default)]
 pub struct Invariants {
-    /// The leader of each term: the member, and the number of its start.
+    /// The leader of each term, as its member ID and boot count.
     leaders: BTreeMap<u64, (u64, u64)>,
-    /// Every entry ever seen, by index and term, with the term before it.
+    /// Every entry ever seen, keyed by index and term, with the term of the preceding entry.
     entries: BTreeMap<(u64, u64), (u64, Entry)>,
-    /// The terms of the committed entries from index 1 on, and of the leaders that committed them.
+    /// For each committed index from 1 on: the entry's term, and the term in which it was committed.
     committed: Vec<(u64, u64)>,
     applied: Vec<Entry>,
     /// The membership after each entry, from the first member that applied it.
@@ -55,7 +55,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Called after `settle` and before applying: newly committed entries are durable on a quorum.
+    /// Durability: newly committed entries are on the disks of a quorum. Call it before the entries are applied.
     pub fn committed(&mut self, raft: &Raft, disks: &BTreeMap<u64, DiskLog<'_>>) -> Holds {
         let known = self.max_commit();
         if raft.commit() <= known {
@@ -66,7 +66,7 @@ impl Invariants {
             let term = raft.entry_term(index).ok_or("committed beyond the log")?;
             let holds = |member: &u64| {
                 let (base, log) = disks.get(member).copied().unwrap_or_default();
-                // Entries before a log are committed.
+                // Compacted entries were committed earlier, so a newly committed index is above `base`.
                 let at = index.checked_sub(base + 1).expect("a base is committed") as usize;
                 log.get(at).is_some_and(|entry| entry.term == term)
             };
@@ -106,7 +106,7 @@ impl Invariants {
         Err(format!("membership: {member} has {state:?} at {index}, not {known:?}"))
     }
 
-    /// A snapshot replaces committed entries, and has the membership after them.
+    /// A restored snapshot must end at a committed entry, and carry the membership as of that entry.
     pub fn restored(&mut self, member: u64, snapshot: &SnapshotMetadata) -> Holds {
         let SnapshotMetadata { index, term, conf_state } = snapshot;
         match self.committed.get(*index as usize - 1) {
@@ -120,7 +120,7 @@ impl Invariants {
         assert_eq!(before, None, "a context is used once");
     }
 
-    /// A read index is at least the commit index when it was asked for.
+    /// A read index must be at least the commit index at the time of the request.
     pub fn read_answered(&mut self, member: u64, ctx: u64, index: u64) -> Holds {
         let least = self.read_floors[&ctx];
         self.reads_answered += 1;

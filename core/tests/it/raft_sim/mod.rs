@@ -1,7 +1,7 @@
-//! Raft under random faults: clusters of `Raft` on an event queue, with invariants checked after every turn.
+//! Raft under random faults: a discrete-event simulation of `Raft` clusters, with invariants checked after every turn.
 //!
-//! A seed determines the cluster, the rates of the faults and every choice. A failure names its seed, and
-//! `RAFT_SIM_SEED=n` runs that one alone. `RAFT_SIM_SEEDS=n` runs more than the usual few hundred.
+//! A seed determines the cluster, the fault rates and every random choice. A failure prints its seed, and
+//! `RAFT_SIM_SEED=n` runs only that seed. `RAFT_SIM_SEEDS=n` overrides the number of seeds.
 mod invariants;
 mod stats;
 mod world;
@@ -11,7 +11,7 @@ use stats::Stats;
 use std::panic;
 use world::{Profile, World};
 
-/// Runs one seed, and returns its counts or the reason of the failure.
+/// Runs one seed, and returns its statistics or the reason for its failure.
 fn run(seed: u64, profile: Profile, bugs: SeededBugs) -> Result<Stats, String> {
     match panic::catch_unwind(move || World::new(seed, profile, bugs).run()) {
         Ok(result) => result,

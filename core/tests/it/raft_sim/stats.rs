@@ -1,7 +1,7 @@
-//! Counts of what happened in a run.
+//! Event counters of a simulated Raft run.
 use super::world::Profile;
 
-/// Counts of what happened in a run, to see that the invariants were put to the test.
+/// Event counters of a run. They show that the faults occurred and the invariants were exercised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub turns: u64,
@@ -21,7 +21,7 @@ pub struct Stats {
     pub snapshots: u64,
     pub snapshots_lost: u64,
     pub restored: u64,
-    /// Of all delivered messages.
+    /// A hash of all delivered messages, to check that runs are deterministic.
     pub hash: u64,
 }
 

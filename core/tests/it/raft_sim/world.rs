@@ -46,7 +46,7 @@ enum Event {
         life: u64,
         snapshot: SnapshotMetadata,
     },
-    /// The sender of a snapshot hears the result.
+    /// The sender of a snapshot learns whether the transfer succeeded.
     SnapshotReported {
         from: u64,
         to: u64,
@@ -65,11 +65,11 @@ enum Event {
     Reconnect {
         cuts: Vec<(u64, u64)>,
     },
-    /// The last fault is over: everything works from now on.
+    /// Stops fault injection, so that the cluster can recover.
     Heal,
-    /// A proposal long after the last fault.
+    /// A liveness check: long after the last fault, the leader must accept a proposal.
     FinalProposal,
-    /// All members must be equal by now, or have written and applied more than the time before.
+    /// The final check: all members must have converged, or have made progress since the previous check.
     End {
         moved: u64,
     },
@@ -77,15 +77,15 @@ enum Event {
 
 struct Node {
     machine: Machine,
-    /// Counts the starts.
+    /// The number of times that the member has started. Events from an earlier boot are ignored.
     life: u64,
     applied: u64,
     applied_term: u64,
     /// A checkpoint is being written, or a received snapshot stored.
     is_busy: bool,
-    /// The only wake-up that counts.
+    /// The time of the member's next wake-up. `Wake` events for any other time are stale.
     wake: Moment,
-    /// No entry is applied before.
+    /// The member applies no entries before this time.
     paused_until: Moment,
 }
 
@@ -114,9 +114,9 @@ pub struct World {
     rates: Rates,
     checkpoint_rates: CheckpointRates,
     healed: bool,
-    /// Members that stay down, or hear nothing, after everything else has healed.
+    /// Members that stay down, or receive no messages, after all other faults have healed.
     dead: BTreeSet<u64>,
-    /// Long after the last fault: only the end is to come.
+    /// Set at the final proposal, long after the last fault. From then on, the leader must not lose its quorum.
     is_calm: bool,
     payloads: u64,
     contexts: u64,
@@ -133,7 +133,7 @@ impl World {
         let members = if profile == Profile::Changing { 5.max(count) } else { count };
         let election_timeout = Span::millis(100 + rng.below(500));
         let pre_vote = rng.below(4) > 0;
-        // In the order in which recorded seeds draw them.
+        // Keep the order of these random draws: recorded seeds depend on it.
         let mut rates = Rates {
             loss_permille: [0, 10, 50, 200][rng.below(4) as usize],
             repeat_permille: [0, 10, 100][rng.below(3) as usize],
@@ -202,7 +202,7 @@ impl World {
                 };
                 let now = self.nodes.values().map(moved).sum();
                 if result.is_err() && now > before {
-                    // With a small window this takes long: progress is enough.
+                    // Catching up is slow with a small in-flight window, so keep waiting while members make progress.
                     self.after(self.settings.election_timeout, Event::End { moved: now });
                     continue;
                 }
@@ -263,7 +263,7 @@ impl World {
                     let ctx = self.contexts;
                     self.invariants.read_asked(ctx);
                     self.turn(member, |raft, _| {
-                        // Without a leader there is nothing to ask.
+                        // The request fails if there is no leader, which is fine here.
                         let _ = raft.read_index(ctx);
                     })?;
                 }
@@ -279,7 +279,7 @@ impl World {
                     self.after(gap, Event::Fault);
                 }
             }
-            // After the healing, the only cuts are those that stay.
+            // Links that are cut after `Heal` are meant to stay cut.
             Event::Reconnect { .. } if self.healed => {}
             Event::Reconnect { cuts } => self.cuts.retain(|cut| !cuts.contains(cut)),
             Event::Heal => self.heal(),
@@ -319,13 +319,15 @@ impl World {
                 self.after(Span::ZERO, Event::Start { member });
             }
         }
-        // Without PreVote, members that cannot win disturb the one that can, and only chance ends it.
+        // Without PreVote, candidates that cannot win disrupt the candidate that can, so an election may take many more
+        // timeouts.
         let patience = if self.settings.pre_vote { 10 } else { 50 };
-        // The slowest write and the slowest message are still under way.
+        // Add 3 s for the slowest write or message that may still be in flight.
         self.after(Span::secs(3) + self.settings.election_timeout.times(patience), Event::FinalProposal);
     }
 
-    /// Stops up to a minority for good, or lets one member send and hear nothing: the majority must do without them.
+    /// Permanently crashes up to a minority, or cuts all links into one member. The majority must make progress
+    /// regardless.
     fn fail_a_minority(&mut self) {
         let members = self.nodes.len() as u64;
         let spare = (members - 1) / 2;
@@ -339,7 +341,7 @@ impl World {
                 self.dead.insert(one);
                 self.cuts.extend((1..=members).map(|other| (other, one)));
             }
-            // The leader and others, or any.
+            // Crash a minority that starts at the leader or at a random member.
             _ => {
                 let first = if self.rng.below(2) == 0 { self.leader().unwrap_or(one) } else { one };
                 for member in (first..first + 1 + self.rng.below(spare)).map(|at| 1 + (at - 1) % members) {
@@ -354,7 +356,7 @@ impl World {
         self.nodes.keys().copied().find(|member| self.leads(*member))
     }
 
-    /// All members have applied the same entries, and the last proposal among them.
+    /// Checks that every live member has applied the leader's whole log, including the final proposal.
     fn check_end(&self) -> Result<(), String> {
         let Some(leader) = self.leader() else { return Err("liveness: no leader at the end".to_string()) };
         let status = self.nodes[&leader].machine.raft.as_ref().expect("it leads").status();
@@ -388,7 +390,7 @@ impl World {
         })
     }
 
-    // ---- the members ----
+    // Member lifecycle: start, crash and turns.
 
     fn node(&mut self, member: u64) -> &mut Node {
         self.nodes.get_mut(&member).expect("a member of this cluster")
@@ -411,7 +413,7 @@ impl World {
         self.turn(member, |_, _| {})
     }
 
-    /// Cuts the power. Of the write under way nothing is kept, or everything, or the first entries.
+    /// Simulates a power loss. The in-flight write is lost, kept, or torn after some of its entries.
     fn crash(&mut self, member: u64) {
         let (kept, part) = (self.rng.below(3), self.rng.u64());
         let machine = &mut self.nodes.get_mut(&member).expect("a member of this cluster").machine;
@@ -439,7 +441,7 @@ impl World {
         let (life, wake) = (self.nodes[&member].life, raft.deadline());
         self.node(member).machine.raft = Some(raft);
         let is_critical = result?;
-        // A member that pauses applying wakes up for it.
+        // If applying is paused, the member must wake up when the pause is over.
         let paused_until = self.nodes[&member].paused_until;
         let wake = if paused_until > now { wake.min(paused_until) } else { wake }.max(Moment(now.0 + 1));
         if wake < Moment(u64::MAX) && wake != self.nodes[&member].wake {
@@ -455,7 +457,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether a crash would be most interesting now.
+    /// Runs the body of a turn. Returns true if the member just became leader or granted a vote, which is a critical
+    /// moment for a crash.
     fn turn_of(
         &mut self,
         member: u64,

@@ -7,7 +7,7 @@ use detcd_proto::Message as _;
 use detcd_proto::raftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, EntryType};
 
 impl World {
-    /// Returns whether the proposal was accepted, which promises nothing.
+    /// Makes a random proposal. Returns whether it was accepted, which does not mean that it will commit.
     pub(super) fn propose(&mut self) -> Result<bool, String> {
         let Some(member) = self.pick_running() else { return Ok(false) };
         let changes = self.profile == Profile::Changing && !self.healed && self.rng.below(20) == 0;
@@ -54,7 +54,7 @@ impl World {
                 self.after(pause, Event::Start { member: one });
             }
             4 => {
-                // All members at once.
+                // Crash all members simultaneously.
                 for member in 1..=members {
                     self.crash(member);
                     let pause = self.span(Span::millis(500));
@@ -79,7 +79,7 @@ impl World {
                 self.after(time, Event::Reconnect { cuts });
             }
             8 => {
-                // Only the leader is cut off.
+                // Partition the leader from all other members.
                 if let Some(leader) = self.leader() {
                     let others = (1..=members).filter(|member| *member != leader);
                     let cuts: Vec<_> = others.flat_map(|other| [(leader, other), (other, leader)]).collect();
@@ -94,7 +94,7 @@ impl World {
                     self.stats.transfers += 1;
                     let to = if self.rng.below(3) == 0 { None } else { Some(MemberId(one)) };
                     self.turn(leader, |raft, now| {
-                        // Not every member can become the leader.
+                        // The transfer fails if the target cannot become leader, which is fine here.
                         let _ = raft.transfer(now, to);
                     })?;
                 }
@@ -110,7 +110,7 @@ impl World {
             .filter(|(_, node)| node.machine.raft.is_some())
             .map(|(member, _)| *member)
             .collect();
-        // Half of the time the leader, where it has an effect.
+        // Pick the leader half of the time, because requests take effect there.
         let leader = alive.iter().copied().find(|member| {
             self.nodes[member].machine.raft.as_ref().is_some_and(|raft| raft.role() == RoleKind::Leader)
         });

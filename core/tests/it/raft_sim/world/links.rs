@@ -1,4 +1,4 @@
-//! Links that lose, repeat, delay and misdeliver messages, and the event queue behind them.
+//! Simulated links that drop, duplicate, delay and misdeliver messages, and the scheduling of events.
 use super::{Event, World};
 use detcd_core::{Moment, Span};
 use detcd_proto::Message as _;
@@ -17,7 +17,7 @@ impl World {
             self.after(delay, Event::Deliver { from, to, message: message.clone() });
         }
         let delay = self.tail(self.rates.delay_max);
-        // Another member has the address now.
+        // Misdelivery simulates another member having taken over the recipient's address.
         let misdelivered = self.rng.below(1000) < self.rates.misdeliver_permille;
         let to = if misdelivered { 1 + self.rng.below(self.nodes.len() as u64) } else { to };
         self.stats.misdelivered += u64::from(misdelivered);
@@ -37,7 +37,7 @@ impl World {
         Span::nanos(self.rng.below(below.as_nanos()))
     }
 
-    /// Mostly shorter than `usual`, rarely far longer.
+    /// Draws a latency below `usual`, or in rare cases up to 3 s.
     pub(super) fn tail(&mut self, usual: Span) -> Span {
         let rare = !self.healed && self.rng.below(200) == 0;
         self.span(if rare { Span::secs(3) } else { usual })

@@ -1,11 +1,11 @@
-//! Checkpoints, shortening the log, and snapshots for members that need the dropped entries.
+//! Simulates checkpoints, log compaction, and snapshots for members that need compacted entries.
 use super::{Event, World};
 use detcd_core::raft::Raft;
 use detcd_core::{MemberId, Rng, Span};
 use detcd_proto::raftpb::{Message, MessageType, SnapshotMetadata};
 
-/// How often a checkpoint is written, and how much of the log stays. Drawn from a generator of its own, so that half
-/// of all runs are the same as without.
+/// How often checkpoints are written, and how many entries compaction keeps. A separate RNG draws them, so they do not
+/// affect the half of all runs that have no checkpoints.
 pub struct CheckpointRates {
     checkpoint_permille: u64,
     catch_up_max: u64,
@@ -30,7 +30,7 @@ fn index_of(message: &Message) -> u64 {
 }
 
 impl World {
-    /// Writes a checkpoint now and then, and when a member needs one.
+    /// Starts a checkpoint at random, or when Raft needs a snapshot for a peer.
     pub(super) fn checkpoint(&mut self, member: u64, raft: &Raft) {
         let rate = self.checkpoint_rates.checkpoint_permille;
         let node = &self.nodes[&member];
@@ -71,15 +71,14 @@ impl World {
         })?;
         let machine = &mut self.node(member).machine;
         if machine.raft.is_some() && base.0 > machine.disk.base.0 + keeps {
-            // The disk may keep more than the memory.
+            // The disk may keep more entries than the in-memory log.
             machine.disk.forget(base.0 - keeps);
             self.stats.forgotten += 1;
         }
         Ok(())
     }
 
-    /// Sends a snapshot, which takes longer than other messages. The sender hears the result, which is not always
-    /// right.
+    /// Sends a snapshot, which takes longer than other messages. The result reported to the sender is sometimes wrong.
     pub(super) fn send_snapshot(&mut self, from: u64, to: u64, message: Message) {
         self.stats.snapshots += 1;
         let is_lost = self.rng.below(1000) < self.rates.loss_permille || self.cuts.contains(&(from, to));
@@ -117,7 +116,7 @@ impl World {
         self.turn(from, |raft, _| raft.snapshot_sent(MemberId(to), index, complete))
     }
 
-    /// Stores an offered snapshot, one at a time.
+    /// Starts storing an offered snapshot, unless the member is already writing a snapshot or checkpoint.
     pub(super) fn store_snapshot(&mut self, member: u64, snapshot: SnapshotMetadata) {
         let node = self.node(member);
         if node.is_busy {
@@ -145,7 +144,7 @@ impl World {
         })
     }
 
-    /// The snapshot replaces the state.
+    /// Replaces the member's applied state with the snapshot at `index`, which must be durable and newer.
     pub(super) fn replace_state(&mut self, member: u64, index: u64) -> Result<(), String> {
         let node = self.node(member);
         let disk = &node.machine.disk;
