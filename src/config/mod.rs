@@ -221,8 +221,12 @@ pub fn flag_lines() -> String {
 
 pub const GO_VERSION: &str = "none (Rust)";
 
-pub fn git_sha() -> &'static str {
-    option_env!("DETCD_GIT_SHA").unwrap_or("Not provided")
+/// Go's name of this operating system.
+pub fn go_os() -> &'static str {
+    match std::env::consts::OS {
+        "macos" => "darwin",
+        other => other,
+    }
 }
 
 /// Go's name of this machine's architecture.
@@ -239,8 +243,8 @@ pub fn version_lines() -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: {GO_VERSION}\nGo OS/Arch: {}/{}\ndetcd Version: {}\n",
         version::SERVER,
-        git_sha(),
-        std::env::consts::OS,
+        detcd_build_info::COMMIT,
+        go_os(),
         go_arch(),
         env!("CARGO_PKG_VERSION"),
     )

@@ -15,6 +15,7 @@ pub fn from_values(values: &Values) -> Result<Option<Settings>, String> {
     }
     Ok(Some(Settings {
         folder: PathBuf::from(folder),
+        build: detcd_build_info::BUILD,
         bytes_max,
         age_max: values.duration("record-max-age"),
         hides_values: values.switch("record-hashed-values"),

@@ -88,6 +88,9 @@ enum Command {
 
 /// Runs etcdctl. `args` starts with the program's name.
 pub fn etcdctl(args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = super::version::flag("etcdctl", &args) {
+        return code;
+    }
     crate::process::raise_open_files_limit();
     let line = command_line();
     let ordered = names_first(&line, &args);

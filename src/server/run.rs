@@ -346,9 +346,9 @@ fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
     tracing::info!(
         "etcd-version" = %version::SERVER,
         "detcd-version" = env!("CARGO_PKG_VERSION"),
-        "git-sha" = config::git_sha(),
+        "git-sha" = detcd_build_info::COMMIT,
         "go-version" = config::GO_VERSION,
-        "go-os" = std::env::consts::OS,
+        "go-os" = config::go_os(),
         "go-arch" = config::go_arch(),
         "max-cpu-set" = cpus,
         "max-cpu-available" = cpus,

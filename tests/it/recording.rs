@@ -12,7 +12,7 @@ use std::{fs, path::PathBuf, thread, time::Duration};
 
 fn settings(folder: &TempDir, bytes_max: u64) -> Settings {
     let folder = folder.path().join("recording");
-    Settings { folder, bytes_max, age_max: Duration::ZERO, hides_values: false }
+    Settings { folder, bytes_max, age_max: Duration::ZERO, hides_values: false, build: "test" }
 }
 
 /// The only member of a cluster, whose disk answers at once.

@@ -99,13 +99,13 @@ impl Client {
 }
 
 /// Runs a test against a member, and against a gRPC proxy in front of it.
-fn at_member_and_proxy(name: &str, test: fn(&Member)) {
+fn at_member_and_proxy(name: &str, test: fn(&mut Member)) {
     let folder = TempDir::new(name);
-    let members = [started(&folder, &[])];
+    let mut members = [started(&folder, &[])];
     let mut proxy = proxy(&folder, "grpc-proxy", &members, &[]);
     proxy.start_healthy();
-    test(&members[0]);
-    test(&proxy);
+    test(&mut members[0]);
+    test(&mut proxy);
 }
 
 #[test]

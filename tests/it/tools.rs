@@ -168,3 +168,19 @@ fn migrate_prepares_detcds_files_for_an_older_etcd() {
     assert_eq!(stdout_of(member.etcdctl(&["get", "k"])), format!("k\n{number}\n"));
     assert!(!dir.join("before-import").exists(), "the directory is still detcd's");
 }
+
+#[test]
+fn each_program_names_its_version_and_commit() {
+    let git =
+        std::process::Command::new("git").args(["--git-dir=.git", "rev-parse", "--short=9", "HEAD"]).output();
+    let head = git.ok().filter(|output| output.status.success()).map(crate::support::stdout_of);
+    let commit = option_env!("DETCD_GIT_SHA").or(head.as_deref()).unwrap_or("Not provided").trim();
+    for program in [env!("CARGO_BIN_EXE_etcd"), env!("CARGO_BIN_EXE_etcdctl"), env!("CARGO_BIN_EXE_etcdutl")]
+    {
+        let text =
+            crate::support::stdout_of(std::process::Command::new(program).arg("--version").output().unwrap());
+        assert!(text.lines().next().unwrap().ends_with("ersion: 3.7.1"), "{text}");
+        assert!(text.contains(&format!("\nGit SHA: {commit}\n")), "{text}");
+        assert!(text.contains(concat!("\ndetcd Version: ", env!("CARGO_PKG_VERSION"), "\n")), "{text}");
+    }
+}

@@ -24,6 +24,11 @@ use std::{mem, sync::Arc};
 
 /// Receives the records of a recording, in order.
 pub trait Sink: Send {
+    /// The version and, if the program knows it, the commit that each file names as its writer.
+    fn build(&self) -> &'static str {
+        env!("CARGO_PKG_VERSION")
+    }
+
     /// Appends records that are already encoded.
     fn records(&mut self, records: &[u8]);
     /// Appends records that the sink has to encode. If they have a [`DeferredRecords::file_name`], they start a new
@@ -111,7 +116,7 @@ impl Recorder {
     fn begin_group(&mut self, now: Moment, replica: &Replica, wall_ns: u64) {
         let config = replica.config();
         let head = Head {
-            program: env!("CARGO_PKG_VERSION").to_string(),
+            program: self.sink.build().to_string(),
             member: config.me.id,
             cluster: config.cluster_id,
             started_ns: self.started_ns,

@@ -2,6 +2,6 @@ apiVersion: v2
 name: etcd
 description: A cluster of etcd members that keep their data on volumes, and join when the cluster grows
 type: application
-version: 0.1.0
-appVersion: v0.1.0
+version: 0.2.0
+appVersion: v0.2.0
 keywords: [etcd, key-value store]

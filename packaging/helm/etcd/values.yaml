@@ -1,5 +1,5 @@
 # The image from `cargo xtask package`, in a registry that the nodes can reach.
-image: detcd:v0.1.0
+image: detcd:v0.2.0
 imagePullSecrets: []
 
 # New members join one at a time, through `etcdctl member add`. Remove a member before scaling down: see README.md.

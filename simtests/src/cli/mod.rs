@@ -27,20 +27,19 @@ use std::process::ExitCode;
 /// messages. Then everything heals: every member must answer soon, all must hold the same data, nothing acknowledged
 /// may be lost, and the history must be linearizable. The same seed gives the same run on every machine.
 #[derive(Parser)]
-#[command(name = "etcdsim", version, long_version = VERSION, after_long_help = EXAMPLES)]
+#[command(name = "etcdsim", version, long_version = VERSION.as_str(), after_long_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
-const VERSION: &str = if HAS_MADSIM {
-    concat!(env!("CARGO_PKG_VERSION"), "\nmembers run on madsim (tokens with m)")
-} else {
-    concat!(
-        env!("CARGO_PKG_VERSION"),
-        "\nmembers run on a queue of tasks (tokens with q); madsim needs a checkout"
-    )
-};
+static VERSION: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+    let engine = match HAS_MADSIM {
+        true => "madsim (tokens with m)",
+        false => "a queue of tasks (tokens with q); madsim needs a checkout",
+    };
+    format!("{}\nmembers run on {engine}\nGit SHA: {}", env!("CARGO_PKG_VERSION"), detcd_build_info::COMMIT)
+});
 
 const EXAMPLES: &str = "\
 Examples:

@@ -86,9 +86,12 @@ impl Replay {
             Some(failure) => println!("{failure}"),
             None => println!("CLEAN seed={:#x}", outcome.seed),
         }
-        let differs = saved.and_then(|saved| differs(&saved, &outcome, failure.as_ref()));
+        let differs = saved.as_ref().and_then(|saved| differs(saved, &outcome, failure.as_ref()));
         if let Some(differs) = &differs {
             println!("DIFFERS from the file: {differs}");
+            if let Some(saved) = saved.filter(|saved| !saved.build.is_empty()) {
+                println!("the file is from {}, and this is {}", saved.build, detcd_build_info::BUILD);
+            }
             if let Some(diverged) = ran.diverged {
                 println!("  {diverged}");
             }

@@ -40,6 +40,9 @@ impl fmt::Display for Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub token: String,
+    /// The version and commit that found the failure. Empty in files of 0.1.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub build: String,
     pub kind: Kind,
     #[serde(rename = "judge")]
     pub checker: String,
@@ -120,6 +123,7 @@ impl Failure {
             shape,
             flags: flags.clone(),
             replay: format!("{} replay {token}{}", flags.tool(), flags.arguments()),
+            build: detcd_build_info::BUILD.to_owned(),
             plan: String::new(),
             run: None,
             token,

@@ -63,6 +63,9 @@ enum Command {
 
 /// Runs etcdutl. `args` starts with the program's name.
 pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = super::version::flag("etcdutl", &args) {
+        return code;
+    }
     crate::process::raise_open_files_limit();
     let line = follow_cobra(Utl::command());
     let utl = match line

@@ -195,7 +195,7 @@ async fn a_port_for_grpc_only_limits_pings_and_serves_no_http_1() {
 
 #[tokio::test]
 async fn the_stream_limit_is_announced_and_a_stop_has_two_goaway_frames() {
-    let servers = Servers::start(&["--max-concurrent-streams=7"]);
+    let mut servers = Servers::start(&["--max-concurrent-streams=7"]);
     let mut connection = Connection::open(&servers.client).await;
     let settings = connection.frame().await.unwrap();
     assert!(settings.payload.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0, 7]));

@@ -48,6 +48,15 @@ fn etcd() -> &'static Path {
 }
 
 impl Member {
+    // Unlike calls through `DerefMut`, these two may borrow the member in their arguments.
+    pub fn flag(&mut self, flag: &str) {
+        self.0.flag(flag);
+    }
+
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.0.set(name, value);
+    }
+
     pub fn start(&mut self) {
         self.start_with(&[]);
     }

@@ -10,6 +10,7 @@ mod fills;
 mod kills;
 mod package;
 mod pgo;
+mod portability;
 mod purity;
 mod scripts;
 mod simulator;
@@ -36,7 +37,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Check everything without changing a file: format, tidy, purity, scripts, core without std, clippy, generated code
+    /// Check everything without changing a file: format, tidy, purity, licences, scripts, core without std, clippy, generated code
     ///
     /// All steps run even if one fails. `cargo xtask fix` repairs some of the faults.
     Verify {
@@ -51,7 +52,7 @@ enum Task {
     /// `.ci/run` calls this. It takes minutes; use `verify` and `cargo test -p CRATE` while working.
     Ci,
     /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh chains of certificates, all client
-    /// programs, the archive, the interfaces of the public libraries, packages, and all scripts
+    /// programs, the archive, the interfaces of the public libraries, other platforms, the minimum Rust, packages, and all scripts
     ///
     /// Run this before a release.
     Soak(soak::Options),

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, archive, clients, fills, kills, package, simulator};
+use crate::{Failure, archive, clients, fills, kills, package, portability, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -35,6 +35,12 @@ const STEPS: &[(&str, Run)] = &[
     ("clients", |root| clients::run(root, &clients::Options::default())),
     ("applications", clients::applications::soak),
     ("archive", archive::soak),
+    ("cross check for macOS", |root| portability::cross_check(root, "aarch64-apple-darwin", "aarch64-macos")),
+    ("cross check for arm64", |root| {
+        portability::cross_check(root, "aarch64-unknown-linux-gnu", "aarch64-linux-gnu")
+    }),
+    ("fallbacks", portability::fallbacks),
+    ("minimum Rust", portability::minimum_rust),
     ("semver", semver),
     ("chart", package::installed::chart),
     ("Debian package", package::installed::debian),
@@ -67,7 +73,7 @@ const WAL_DAMAGES: u64 = 10_000;
 /// The public libraries, with the features that add to their interfaces.
 const LIBRARIES: [&[&str]; 2] = [&["detcd-jepsen-like", "--features", "messages"], &["detcd-sim-client"]];
 /// The commit of their last release.
-const RELEASED: &str = "c40028cb";
+const RELEASED: &str = "5f7ef528";
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     type Step<'a> = Box<dyn Fn(&Path) -> Result<(), Failure> + 'a>;

@@ -1,14 +1,10 @@
 //! The steps of `verify`, `fix` and `ci`.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use crate::cargo::{self, cargo};
-use crate::{Failure, clients, purity, scripts, simulator, tidy};
-
-/// A target without std.
-const BARE_TARGET: &str = "x86_64-unknown-none";
+use crate::{Failure, clients, portability, purity, scripts, simulator, tidy};
 
 pub type Run = fn(&Path) -> Result<(), Failure>;
 
@@ -20,7 +16,8 @@ const CHECKS: &[Step] = &[
     ("fmt", |root| cargo(root, &["fmt", "--all", "--check"])),
     ("tidy", tidy::run),
     ("purity", purity::run),
-    ("core without std", core_without_std),
+    ("licences and bans", deny),
+    ("core without std", portability::core_without_std),
     ("scripts", scripts::run),
 ];
 
@@ -125,23 +122,10 @@ fn children_cpu_seconds() -> Option<f64> {
     Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
 }
 
-/// Type-checks core for a target without std. Skipped if the target cannot be installed.
-fn core_without_std(root: &Path) -> Result<(), Failure> {
-    if !bare_target_installed() {
-        // Success is checked below.
-        let _ = Command::new("rustup")
-            .args(["target", "add", BARE_TARGET])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status();
+/// Checks the dependencies against deny.toml.
+fn deny(root: &Path) -> Result<(), Failure> {
+    if !crate::soak::is_installed("cargo-deny", "--version") {
+        return crate::skip("cargo-deny is not installed; to install it: cargo install --locked cargo-deny");
     }
-    if !bare_target_installed() {
-        return crate::skip(&format!("rustup cannot install the target {BARE_TARGET}"));
-    }
-    cargo(root, &["check", "--locked", "--package", "detcd-core", "--target", BARE_TARGET])
-}
-
-fn bare_target_installed() -> bool {
-    let output = Command::new("rustup").args(["target", "list", "--installed"]).output();
-    output.is_ok_and(|o| String::from_utf8_lossy(&o.stdout).lines().any(|line| line == BARE_TARGET))
+    cargo(root, &["deny", "--locked", "check", "licenses", "bans", "sources"])
 }

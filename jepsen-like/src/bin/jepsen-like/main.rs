@@ -22,7 +22,7 @@ use clap::{Parser, Subcommand};
 
 /// Checks histories, and tests an etcd from the outside
 #[derive(Parser)]
-#[command(name = "jepsen-like", version)]
+#[command(name = "jepsen-like", version = detcd_build_info::VERSION_LINES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

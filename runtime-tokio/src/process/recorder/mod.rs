@@ -39,6 +39,8 @@ pub struct Settings {
     pub age_max: Duration,
     /// Clients' values, passwords and tokens are replaced by stand-ins.
     pub hides_values: bool,
+    /// The version and commit of the program.
+    pub build: &'static str,
 }
 
 /// Writes one recording. Clones are handles to the same recorder.
@@ -46,6 +48,7 @@ pub struct Settings {
 pub struct Recorder(Arc<Shared>);
 
 struct Shared {
+    build: &'static str,
     queue: Mutex<Queue>,
     /// Signalled when the thread has written everything of a recording that ends.
     done: Condvar,
@@ -87,6 +90,7 @@ impl Recorder {
     pub fn start(settings: Settings) -> io::Result<Recorder> {
         let files = Files::open(&settings)?;
         let shared = Arc::new(Shared {
+            build: settings.build,
             queue: Mutex::default(),
             done: Condvar::new(),
             demand: AtomicU8::new(RECORDS),
@@ -161,6 +165,10 @@ impl Shared {
 struct Port(Arc<Shared>);
 
 impl Sink for Port {
+    fn build(&self) -> &'static str {
+        self.0.build
+    }
+
     fn records(&mut self, records: &[u8]) {
         let mut queue = lock(&self.0.queue);
         queue.waiting += records.len();

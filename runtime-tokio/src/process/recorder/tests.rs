@@ -11,7 +11,13 @@ impl RecordingDir {
     }
 
     fn settings(&self, bytes_max: u64) -> Settings {
-        Settings { folder: self.0.path().to_owned(), bytes_max, age_max: Duration::ZERO, hides_values: false }
+        Settings {
+            folder: self.0.path().to_owned(),
+            bytes_max,
+            age_max: Duration::ZERO,
+            hides_values: false,
+            build: "test",
+        }
     }
 
     fn open(&self, bytes_max: u64) -> Files {

@@ -8,12 +8,13 @@ use super::release::Release;
 use super::tree::{Tree, gzip};
 use crate::Failure;
 
-const DOCUMENTS: &[&str] = &["README.md", "CHANGELOG.md", "LICENSE", "docs"];
+const DOCUMENTS: &[&str] = &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
 
 pub fn archive(root: &Path, release: &Release, binaries: &Binaries) -> Result<Artifact, Failure> {
     let name = folder(release);
     let mut tree = Tree::default();
     binaries.put(&mut tree, &name);
+    release.put_notices(&mut tree, &name);
     for document in DOCUMENTS {
         tree.copy(&format!("{name}/{document}"), &root.join(document))?;
     }
@@ -25,6 +26,7 @@ pub fn symbols(release: &Release, binaries: &Binaries) -> Result<Artifact, Failu
     let name = folder(release);
     let mut tree = Tree::default();
     binaries.put_symbols(&mut tree, &name);
+    release.put_notices(&mut tree, &name);
     Ok(Artifact { name: format!("{name}-debug.tar.gz"), bytes: gzip(&tree.tar("", release.time)?)? })
 }
 

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::release::git;
 use super::symbols::{Program, Splitter, Symbols};
 use super::tree::Tree;
 use crate::cargo::{cargo_command, target_dir};
@@ -105,8 +104,6 @@ fn cargo_build(root: &Path, target: &str, more_flags: &[String]) -> Command {
     let mut cargo = cargo_command(root);
     cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     cargo.env(format!("CFLAGS_{}", target.replace('-', "_")), c_flags.join(" "));
-    // For `etcd --version`.
-    cargo.envs(git(root, &["rev-parse", "--short=9", "HEAD"]).map(|commit| ("DETCD_GIT_SHA", commit)));
     cargo.args(["build", "--locked", "--release"]);
     cargo
 }

@@ -10,6 +10,8 @@ use crate::Failure;
 pub fn chart(root: &Path, release: &Release) -> Result<Artifact, Failure> {
     let mut tree = Tree::default();
     tree.copy("etcd", &root.join("packaging/helm/etcd"))?;
+    // The chart holds no third-party code; its image has the notices.
+    tree.copy("etcd/LICENSE", &root.join("LICENSE"))?;
     let name = format!("detcd-v{}-chart.tgz", release.version);
     Ok(Artifact { name, bytes: gzip(&tree.tar("", release.time)?)? })
 }

@@ -38,6 +38,7 @@ pub fn package(root: &Path, release: &Release, binaries: &Binaries) -> Result<Ar
     files.file("usr/share/lintian/overrides/detcd", 0o644, own("lintian-overrides")?);
     files.file("usr/share/doc/detcd/copyright", 0o644, own("copyright")?);
     files.file("usr/share/doc/detcd/changelog.gz", 0o644, gzip(changelog(release, &fields).as_bytes())?);
+    release.put_notices(&mut files, "usr/share/doc/detcd");
     let mut control = Tree::default();
     for script in ["preinst", "postinst", "prerm", "postrm"] {
         control.file(script, 0o755, own(script)?);
@@ -49,6 +50,7 @@ pub fn package(root: &Path, release: &Release, binaries: &Binaries) -> Result<Ar
 pub fn symbols(root: &Path, release: &Release, binaries: &Binaries) -> Result<Artifact, Failure> {
     let fields = read(&root.join(FILES).join("control-dbgsym"))?;
     let mut files = Tree::default();
+    release.put_notices(&mut files, "usr/share/doc/detcd-dbgsym");
     let mut ids = Vec::new();
     for (_, Symbols { build_id, file }) in binaries.symbols() {
         let (folder, name) = build_id.split_at(2);
@@ -68,7 +70,7 @@ fn pack(
     mut control: Tree,
     files: &Tree,
 ) -> Result<Artifact, Failure> {
-    let Release { version, arch, time } = release;
+    let Release { version, arch, time, .. } = release;
     let size = files.size().div_ceil(1024);
     let fields = format!("{fields}Version: {version}\nArchitecture: {arch}\nInstalled-Size: {size}\n");
     control.file("control", 0o644, fields);

@@ -19,7 +19,7 @@ const GROUP: &str = "root:x:0:\nnobody:x:65534:\nnonroot:x:65532:\n";
 
 pub fn image(release: &Release, binaries: &Binaries) -> Result<Artifact, Failure> {
     let mut blobs = Blobs(Tree::default());
-    let layer = files(binaries).tar("", release.time)?;
+    let layer = files(release, binaries).tar("", release.time)?;
     let diff = format!("sha256:{}", sha256(&layer));
     let layer = blobs.add("application/vnd.oci.image.layer.v1.tar+gzip", gzip(&layer)?);
     let config = blobs.add_json("application/vnd.oci.image.config.v1+json", &config(release, &diff));
@@ -55,9 +55,10 @@ pub fn image(release: &Release, binaries: &Binaries) -> Result<Artifact, Failure
 }
 
 /// The files of the image. There is no shell.
-fn files(binaries: &Binaries) -> Tree {
+fn files(release: &Release, binaries: &Binaries) -> Tree {
     let mut tree = Tree::default();
     binaries.put(&mut tree, "usr/local/bin");
+    release.put_notices(&mut tree, "usr/share/doc/detcd");
     for folder in ["etcd-data", "var/etcd", "var/lib/etcd"] {
         tree.folder(folder, 0o755);
     }

@@ -7,6 +7,7 @@ mod chart;
 mod debian;
 mod image;
 pub mod installed;
+mod notices;
 mod npm;
 mod release;
 mod symbols;

@@ -28,6 +28,7 @@ pub fn package(root: &Path, release: &Release, binaries: &Binaries) -> Result<Ar
     tree.file("package/package.json", 0o644, format!("{manifest:#}\n"));
     tree.copy("package/README.md", &root.join("docs/testing/applications.md"))?;
     tree.copy("package/LICENSE", &root.join("LICENSE"))?;
+    release.put_notices(&mut tree, "package");
     let name = format!("detcd-{}-npm-{}.tgz", release.version, release.arch);
     Ok(Artifact { name, bytes: gzip(&tree.tar("", release.time)?)? })
 }

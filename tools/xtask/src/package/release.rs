@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use super::{notices, tree::Tree};
 use crate::Failure;
 
 pub struct Release {
@@ -11,6 +12,8 @@ pub struct Release {
     pub arch: &'static str,
     /// The time of all files, in seconds since 1970.
     pub time: u64,
+    /// The content of the third-party notices.
+    pub notices: String,
 }
 
 impl Release {
@@ -29,7 +32,16 @@ impl Release {
         let time = time.ok_or_else(|| Failure::new("git knows no commit here: set SOURCE_DATE_EPOCH"))?;
         let time = time.parse().map_err(|_| Failure::new(format!("{time:?} is no time in seconds")))?;
         // All packages of the workspace have one version.
-        Ok(Release { version: env!("CARGO_PKG_VERSION").to_owned(), arch, time })
+        Ok(Release {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            arch,
+            time,
+            notices: notices::notices(root, target)?,
+        })
+    }
+
+    pub fn put_notices(&self, tree: &mut Tree, dir: &str) {
+        tree.file(&format!("{dir}/{}", notices::NAME), 0o644, self.notices.clone());
     }
 
     /// As in JSON: 2026-01-31T23:59:59Z.
@@ -60,7 +72,7 @@ impl Release {
 }
 
 /// The output of a git command, if this is a checkout.
-pub fn git(root: &Path, args: &[&str]) -> Option<String> {
+fn git(root: &Path, args: &[&str]) -> Option<String> {
     let output = Command::new("git").current_dir(root).args(args).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -20,7 +20,7 @@ fn root() -> PathBuf {
 }
 
 fn release(arch: &'static str) -> Release {
-    Release { version: "1.2.3".to_owned(), arch, time: TIME }
+    Release { version: "1.2.3".to_owned(), arch, time: TIME, notices: "notices".to_owned() }
 }
 
 static PACKAGES: LazyLock<BTreeMap<String, Vec<u8>>> = LazyLock::new(packages);
@@ -105,6 +105,7 @@ fn the_image_holds_what_its_manifest_names() {
     let layer = gunzip(&blob(&manifest["layers"][0]));
     assert_eq!(config["rootfs"]["diff_ids"][0], format!("sha256:{}", sha256(&layer)));
     let layer = untar(&layer);
+    assert_eq!(text(&layer, "usr/share/doc/detcd/THIRD-PARTY-NOTICES"), "notices");
     assert_eq!(layer["usr/local/bin/etcd"], (0o755, b"server".to_vec()));
     for folder in ["etcd-data/", "var/etcd/", "var/lib/etcd/", "tmp/"] {
         assert!(layer.contains_key(folder), "{folder}");
@@ -154,6 +155,33 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
 }
 
 #[test]
+fn archives_and_debian_packages_have_the_notices() {
+    let archives = [
+        "detcd-v1.2.3-linux-amd64.tar.gz",
+        "detcd-v1.2.3-linux-amd64-debug.tar.gz",
+        "detcd-1.2.3-npm-amd64.tgz",
+    ];
+    let debs = ["detcd_1.2.3_amd64.deb", "detcd-dbgsym_1.2.3_amd64.deb"].map(debian).map(|[data, _]| data);
+    for files in archives.map(|name| untar(&gunzip(&PACKAGES[name]))).iter().chain(&debs) {
+        let path = files.keys().find(|path| path.ends_with("/THIRD-PARTY-NOTICES")).unwrap();
+        assert_eq!(text(files, path), "notices");
+    }
+}
+
+#[test]
+fn the_notices_cover_linked_crates_and_their_c_libraries() {
+    let notices = super::notices::notices(&root(), "x86_64-unknown-linux-gnu").unwrap();
+    for expected in
+        ["\ntokio v", "Tokio Contributors", "\nrcgen v", "Daan Leijen", "BoringSSL", "Apache Arrow"]
+    {
+        assert!(notices.contains(expected), "{expected}");
+    }
+    for unlinked in ["\nproptest v", "\nmadsim v", "\ndetcd-core v"] {
+        assert!(!notices.contains(unlinked), "{unlinked}");
+    }
+}
+
+#[test]
 fn symbols_have_packages_of_their_own() {
     let [data, control] = debian("detcd-dbgsym_1.2.3_amd64.deb");
     assert_eq!(data["./usr/lib/debug/.build-id/0a/1b2c.debug"], (0o644, b"server's".to_vec()));
@@ -185,6 +213,7 @@ fn the_wheel_lists_its_files_and_installs_the_programs() {
         (file.unix_mode().unwrap(), std::io::read_to_string(&mut file).unwrap())
     };
     assert_eq!(file("detcd-1.2.3.data/scripts/jepsen-like"), (0o100_755, "tester".to_owned()));
+    assert_eq!(file("detcd-1.2.3.dist-info/THIRD-PARTY-NOTICES").1, "notices");
     let record = file("detcd-1.2.3.dist-info/RECORD").1;
     assert_eq!(record.lines().count(), count);
     // As Python's hashlib and base64 give it.

@@ -37,6 +37,7 @@ pub fn wheel(root: &Path, release: &Release, binaries: &Binaries) -> Result<Arti
             format!("Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\n{tags}").into_bytes(),
         ),
         ("entry_points.txt", b"[pytest11]\ndetcd = detcd.plugin\n".to_vec()),
+        (super::notices::NAME, release.notices.clone().into_bytes()),
         ("LICENSE", read(&root.join("LICENSE"))?),
     ];
     let mut files = Vec::new();
