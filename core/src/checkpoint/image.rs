@@ -225,7 +225,8 @@ impl Image {
         while let Some(below) = levels.last().filter(|below| below.len() > 1) {
             let mut branches = Level::new(self.pages);
             for (at, child) in below.iter().enumerate() {
-                branches.add(at, child.key_len as usize, ELEMENT + child.key_len as usize);
+                // With one child per branch, a level of page-sized keys would never shrink.
+                branches.add(at, child.key_len as usize, ELEMENT + child.key_len as usize, 2);
             }
             branches.close();
             self.pages = branches.next_page;
@@ -340,13 +341,13 @@ impl Level {
 
     fn add_row(&mut self, at: usize, row: Row<'_>) {
         let (key, value) = row.sizes();
-        self.add(at, key, ELEMENT + key + value);
+        self.add(at, key, ELEMENT + key + value, 1);
     }
 
-    /// Adds an entry of `bytes` bytes, including its element header.
-    fn add(&mut self, at: usize, key_len: usize, bytes: usize) {
+    /// Adds an entry of `bytes` bytes, including its element header. A node stays open below `count_min` entries.
+    fn add(&mut self, at: usize, key_len: usize, bytes: usize, count_min: u16) {
         match &mut self.open {
-            Some((node, size)) if takes(*size, bytes) => {
+            Some((node, size)) if node.count < count_min || takes(*size, bytes) => {
                 node.count += 1;
                 *size += bytes;
             }

@@ -255,6 +255,19 @@ fn many_and_large_values_survive_the_round_trip() {
     check(world);
 }
 
+/// The names of users and roles are the only bbolt keys whose length a client chooses.
+#[test]
+fn names_of_any_length_survive_the_round_trip() {
+    for len in (1..9000).step_by(97).chain([4064, 32_767, 100_000]) {
+        let mut world = World::new();
+        for first in 'a'..='e' {
+            let name = format!("{first}{}", "r".repeat(len));
+            world.ask(Ask { auth_role_add: Some(pb::AuthRoleAddRequest { name }.into()), ..Ask::default() });
+        }
+        check(world);
+    }
+}
+
 proptest! {
     #[test]
     fn any_state_survives_the_round_trip(steps in proptest::collection::vec((any::<u8>(), any::<u8>(), any::<u16>()), 0..400)) {
