@@ -35,6 +35,11 @@ pub fn make_sole_member(
     }
     let changes = changes(config, &members);
     let last = entries.last().map_or(state.commit.max(log_position.index), |entry| entry.index);
+    // A torn write can keep entries of a new term and lose the hard state after them.
+    let last_term = entries.last().map_or(0, |entry| entry.term);
+    if last_term > state.term {
+        (state.term, state.vote) = (last_term, 0);
+    }
     for (index, change) in (last + 1..).zip(&changes) {
         entries.push(Entry {
             r#type: EntryType::EntryConfChange.into(),
@@ -76,4 +81,26 @@ fn changes(config: &Config, members: &Members) -> Vec<ConfChange> {
         context: None,
     }));
     changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClusterId, MemberId};
+
+    #[test]
+    fn forced_entries_keep_a_term_that_the_hard_state_has_lost() {
+        let config = Config::new(Member::unnamed(MemberId(1)), ClusterId(1), Vec::new());
+        let mut state = HardState { term: 2, vote: 3, commit: 0 };
+        let mut entries = Vec::from([Entry { index: 1, term: 5, ..Entry::default() }]);
+        make_sole_member(
+            &config,
+            &LogPosition::default(),
+            crate::state::State::new(&config).members,
+            &mut state,
+            &mut entries,
+        );
+        assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.term)), [5, 5]);
+        assert_eq!(state, HardState { term: 5, vote: 0, commit: 2 });
+    }
 }
