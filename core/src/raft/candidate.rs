@@ -53,7 +53,7 @@ impl Raft {
             self.notes.push(Note::BecamePreCandidate { term: self.ballot.term });
             (MessageType::MsgPreVote, self.ballot.term + 1)
         } else {
-            self.ballot = Ballot { term: self.ballot.term + 1, vote: Some(self.id) };
+            self.set_ballot(Ballot { term: self.ballot.term + 1, vote: Some(self.id) });
             self.role = Role::Candidate(Candidate::default());
             self.notes.push(Note::BecameCandidate { term: self.ballot.term });
             (MessageType::MsgVote, self.ballot.term)

@@ -160,6 +160,8 @@ impl Durability {
             vote: if self.bugs.has(SeededBug::VoteNoSync) { 0 } else { ballot.vote.unwrap_or_default().0 },
             commit,
         });
+        assert!(upto >= self.written, "a WAL write ends before the previous write");
+        self.ballot_written.assert_precedes(ballot);
         self.written = upto;
         self.ballot_written = ballot;
         self.commit_written = commit;
@@ -171,6 +173,11 @@ impl Durability {
     pub fn persisted(&mut self, number: u64) {
         let write = self.in_flight.take().expect("only what was given out can be persisted");
         assert_eq!(number, self.writes, "one write at a time");
+        assert!(
+            write.upto <= self.written || self.bugs.has(SeededBug::AsyncAppendAba),
+            "a truncated entry became durable"
+        );
+        self.ballot_durable.assert_precedes(write.ballot);
         self.durable = self.durable.max(write.upto);
         self.ballot_durable = write.ballot;
     }

@@ -27,7 +27,7 @@ impl Raft {
     pub(super) fn become_follower(&mut self, now: Moment, term: u64, leader: Option<MemberId>) {
         assert!(term >= self.ballot.term, "terms never fall");
         if term > self.ballot.term {
-            self.ballot = Ballot { term, vote: None };
+            self.set_ballot(Ballot { term, vote: None });
         }
         self.role = Role::Follower(Follower::default());
         self.durability.drop_held();
@@ -130,6 +130,8 @@ impl Raft {
     }
 
     fn cut_back(&mut self, last_kept: u64) {
+        assert!(!self.is_leader(), "a leader truncated its log");
+        assert!(last_kept >= self.commit, "truncated a committed entry");
         self.log.truncate(last_kept);
         self.durability.truncated(last_kept);
     }
@@ -143,6 +145,7 @@ impl Raft {
     }
 
     pub(super) fn commit_to(&mut self, index: u64) {
+        assert!(index <= self.log.last_index(), "committed beyond the log");
         self.commit = self.commit.max(index);
     }
 

@@ -220,7 +220,7 @@ impl Raft {
         }
         let is_of_this_term = self.log.term(reached) == Some(self.ballot.term);
         if is_of_this_term || self.bugs.has(SeededBug::CommitOldTerm) {
-            self.commit = reached;
+            self.commit_to(reached);
             self.trace(|| Point::Committed);
         }
     }

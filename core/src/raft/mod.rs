@@ -204,7 +204,7 @@ impl Raft {
         if raft.log.last_term() > recovered.term {
             // A torn write kept entries of a new term but lost the hard state after them. No vote or ack was sent in
             // that term.
-            raft.ballot = Ballot { term: raft.log.last_term(), vote: None };
+            raft.set_ballot(Ballot { term: raft.log.last_term(), vote: None });
         }
         raft.commit = raft.commit.max(raft.log.proven_commit());
         raft.restart_election_timer(now);

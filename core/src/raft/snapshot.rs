@@ -125,6 +125,7 @@ impl Raft {
             self.become_follower(now, self.ballot.term, None);
         }
         let (kept, index) = (self.commit, metadata.index);
+        assert!(index >= self.commit, "a snapshot lowered the commit index");
         self.log = Log::new((index, metadata.term), Vec::new());
         self.commit = index;
         self.conf_change_open = false;

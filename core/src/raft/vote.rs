@@ -13,7 +13,24 @@ pub struct Ballot {
     pub vote: Option<MemberId>,
 }
 
+impl Ballot {
+    /// Asserts that the term never decreases, and that a term has at most one vote (Raft paper §5.1, §5.2).
+    #[track_caller]
+    pub(super) fn assert_precedes(self, next: Ballot) {
+        assert!(next.term >= self.term, "the term decreased");
+        assert!(
+            next.term > self.term || self.vote.is_none() || next.vote == self.vote,
+            "the vote changed within a term"
+        );
+    }
+}
+
 impl Raft {
+    pub(super) fn set_ballot(&mut self, ballot: Ballot) {
+        self.ballot.assert_precedes(ballot);
+        self.ballot = ballot;
+    }
+
     /// Grants or rejects a vote request whose term is at least the local term. Raft paper §5.2 and §5.4.1; PreVote:
     /// Ongaro's thesis §9.6.
     ///
@@ -34,7 +51,8 @@ impl Raft {
         let is_future_pre_vote = is_pre_vote && m.term > self.ballot.term;
         if may_vote && is_up_to_date && (has_vote_left || is_future_pre_vote) {
             if !is_pre_vote {
-                self.ballot.vote = Some(candidate);
+                assert_eq!(m.term, self.ballot.term, "voted outside the current term");
+                self.set_ballot(Ballot { term: m.term, vote: Some(candidate) });
                 self.restart_election_timer(now);
             }
             // A granted pre-vote carries the requested term, not the local term.

@@ -106,6 +106,7 @@ impl Replica {
             let why = format!("entry {} of the log cannot be carried out: {why}", entry.index);
             return effects.push(Effect::Halt { why });
         }
+        assert!(entry.index <= self.raft.commit(), "applied before it was committed");
         self.applied = entry.index;
         self.applied_term = entry.term;
         self.is_dirty = true;

@@ -40,7 +40,7 @@ fn all_clean(profile: Profile, seeds: u64) {
         }
     }
     println!("{profile:?}: {sum:?}");
-    if seeds.end - seeds.start >= 100 {
+    if seeds.end - seeds.start >= 50 {
         sum.assert_everything_happened(profile);
     }
 }
@@ -71,7 +71,6 @@ mod bugs {
     use detcd_core::{SeededBug, SeededBugs};
 
     fn is_caught(bug: SeededBug, seeds: u64) {
-        std::panic::set_hook(Box::new(|_| {}));
         let found =
             (0..seeds).find_map(|seed| Some((seed, run(seed, Profile::Fixed, SeededBugs::only(bug)).err()?)));
         let (seed, why) = found.unwrap_or_else(|| panic!("{} was not found in {seeds} seeds", bug.name()));
