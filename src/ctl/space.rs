@@ -21,17 +21,17 @@ use crate::client::{CallError, Client, KeySpan, Timeout};
 use crate::go::{self, human_size};
 
 const AFTER_HELP: &str = "\
-Prefixes end at a slash. With a depth of 2, /registry/pods/default/web counts for /registry/pods/, and /registry/health for \
-/registry/. Each key counts for one prefix only.
+Prefixes end at a slash. With a depth of 2, /registry/pods/default/web is in /registry/pods/, and /registry/health in \
+/registry/. Each key is counted once.
 
   size       keys and their current values
   keys       existing keys
   versions   writes to these keys since each was created
 
-Deleted keys do not count, nor do the older revisions of a key, which stay on the disk until a compaction. So a prefix with \
+Deleted keys do not count, nor do the older revisions of a key, which stay on disk until a compaction. So a prefix with \
 many versions can need more space than its size.
 
-All keys are read once from one member, about a megabyte at a time. Writes meanwhile may or may not be counted.
+All keys are read once from one member, about a megabyte at a time. Concurrent writes may or may not be counted.
 
 Examples:
   etcdctl space
@@ -45,7 +45,7 @@ pub struct SpaceArgs {
     /// Count only keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Number of parts, separated by slashes, after --prefix
+    /// Number of slash-separated segments after --prefix
     #[arg(long, default_value = "2", value_name = "N")]
     depth: i64,
     /// Length of each list; 0 means all

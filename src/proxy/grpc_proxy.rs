@@ -58,13 +58,13 @@ pub struct StartArgs {
     /// listen for endpoint /metrics requests on an additional interface
     #[arg(long, value_name = "URL", default_value = "")]
     metrics_addr: String,
-    /// interval at which the endpoints are replaced by those of the members; 0 disables it
+    /// interval at which the endpoints are synced with the member list; 0 disables it
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
     endpoints_auto_sync_interval: Duration,
     /// interval of pings to the endpoints, at least 10s; 0 disables them
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
     dial_keepalive_time: Duration,
-    /// time to wait for a ping's response before the connection is given up
+    /// time to wait for a ping's response before closing the connection
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parse_duration)]
     dial_keepalive_timeout: Duration,
     /// send pings to the endpoints even without active calls
@@ -82,7 +82,7 @@ pub struct StartArgs {
     /// string to prefix to all keys for namespacing requests
     #[arg(long, value_name = "PREFIX", default_value = "")]
     namespace: String,
-    /// serve profiles of CPU and memory under /debug/pprof/
+    /// serve CPU and memory profiles under /debug/pprof/
     #[arg(long)]
     enable_pprof: bool,
     /// data directory for the certificate of --auto-tls

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Renders the Helm chart with many settings, and checks what becomes of them.
+# Renders the Helm chart with many settings, and checks the manifests.
 #
 #   chart.sh                                                  needs helm
 #

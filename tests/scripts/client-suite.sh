@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the test suite of the Rust crate etcd-client against the etcd of `jepsen-like serve`.
 #
-#   client-suite.sh [OPTION OF SERVE]... [-- [OPTION OF THE TESTS]...]
+#   client-suite.sh [SERVE OPTION]... [-- [TEST OPTION]...]
 #   client-suite.sh --faults slow
 #   client-suite.sh --seed 7 -- test_watch
 #
-# Most of these tests make each call once, and fail if it does. `--faults slow` only delays answers. The version of the crate
-# is that of tests/clients/rust. The programs are etcd, etcdctl and jepsen-like of target/release, or of $BIN.
+# Most of these tests make each call once, and fail if it does. `--faults slow` only delays responses. The crate version
+# comes from tests/clients/rust. Uses etcd, etcdctl and jepsen-like from target/release, or from $BIN.
 #
-# Exit codes: 0 success, 1 `serve` found a mistake of the client, 2 nothing could run, 3 tests failed.
+# Exit codes: 0 success, 1 `serve` found a client mistake, 2 nothing could run, 3 tests failed.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)

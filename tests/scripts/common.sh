@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Functions for the scripts that start servers: a temporary folder, free ports, processes. Sourced, not run.
+# Functions for the scripts that start servers: a temporary directory, free ports, processes. Sourced, not run.
 #
-# At the end of the script its processes are ended and the folder is removed; KEEP=1 keeps it.
+# On exit, the script's processes are killed and the directory is removed; KEEP=1 keeps it.
 set -euo pipefail
 export LC_ALL=C
 

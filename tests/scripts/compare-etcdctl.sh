@@ -8,7 +8,7 @@
 # script compares standard output, exit code and the `Error:` line of standard error, without values that differ between
 # runs (lease IDs, times, file sizes). Expected differences are listed below with their reasons.
 #
-# Exit codes: 0 no unexpected difference, 1 differences, 2 an error of the script or its setup. KEEP=1 keeps the outputs,
+# Exit codes: 0 no unexpected difference, 1 differences, 2 a script or setup error. KEEP=1 keeps the outputs,
 # VERBOSE=1 also shows the expected differences. PACE=4 multiplies all timeouts by four, for a busy machine. LONG=1 also
 # runs `check perf` and `check datascale`, which take three more minutes and fail on a slow disk. TLS=1 makes the servers
 # require certificates, and needs openssl.

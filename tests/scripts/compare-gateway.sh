@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the HTTP responses of two servers: all paths of the JSON gateway, the pages, and the names of the metrics.
+# Compares the HTTP responses of two servers: all paths of the JSON gateway, the pages, and the metric names.
 #
 #   compare-gateway.sh DETCD ETCD
 #
@@ -8,7 +8,7 @@
 # runs (times, sizes, versions). Errors of etcd 3.5 are converted to the form of 3.6: {"code", "message"}. One line is
 # printed per request: same, differs, or explained with the reason.
 #
-# Exit codes: 0 no unexplained difference, 1 differences, 2 an error of the script or its setup. KEEP=1 keeps the
+# Exit codes: 0 no unexplained difference, 1 differences, 2 a script or setup error. KEEP=1 keeps the
 # responses, VERBOSE=1 also shows the explained differences.
 
 # shellcheck source=tests/scripts/common.sh

@@ -3,8 +3,8 @@
 #
 #   debian-package.sh PACKAGE [SUITE...]                      default: bookworm trixie
 #
-# Nobody answers questions. Each installation must keep the settings and serve the data, whatever is removed, purged,
-# disabled or masked. Makes a Debian system for each suite in a temporary folder (500 MB), starts the servers there as their
+# Runs non-interactively. Each installation must keep the settings and serve the data, whatever is removed, purged,
+# disabled or masked. Bootstraps each Debian suite in a temporary directory (500 MB), starts the servers there as their
 # systemd unit describes, and uses the loopback ports 27489 and 27490. Needs root, debootstrap and a Debian mirror, which
 # MIRROR can name. Exit codes: 0 all as expected, 1 a failure.
 set -euo pipefail

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs etcd and detcd alternately on one data directory, and compares HashKV and users after every start.
 #
-#   directories-both-ways.sh FOLDER OF ETCD'S BINARIES [FOLDER OF DETCD'S]      etcd 3.6 or 3.7; default target/debug
+#   directories-both-ways.sh ETCD_BIN_DIR [DETCD_BIN_DIR]      etcd 3.6 or 3.7; default target/debug
 #
 # The directory is created by detcd, with and without snapshots, and by etcd. For an older version of etcd, the cluster is
-# downgraded first. Uses a temporary folder and free loopback ports.
+# downgraded first. Uses a temporary directory and free loopback ports.
 
 # shellcheck source=tests/scripts/common.sh
 source "$(dirname "$0")/common.sh"

@@ -5,9 +5,9 @@
 #
 # Starts the member of a first control plane node, runs the commands of kubeadm's documentation (member list, endpoint
 # health, snapshot save), then joins a second node as kubeadm join does. Then tries the command line that kubeadm writes
-# for etcd 3.5, whose --experimental flags etcd 3.7 refuses. The nodes have the addresses 127.0.0.2 and 127.0.0.3, as Linux
-# has them. Uses a temporary folder and free ports; KEEP=1 keeps the folder. Exit codes: 0 all as expected, 1 a failure,
-# 2 wrong arguments.
+# for etcd 3.5, whose --experimental flags etcd 3.7 refuses. The nodes have the addresses 127.0.0.2 and 127.0.0.3, available
+# on Linux. Uses free ports and a temporary directory, which KEEP=1 keeps. Exit codes: 0 all as expected, 1 a failure,
+# 2 usage error.
 
 # shellcheck source=tests/scripts/tls-common.sh
 source "$(dirname "$0")/tls-common.sh"

@@ -3,10 +3,10 @@
 #
 #   mixed-tls.sh DETCD ETCD...                     etcd 3.6 or later, with its etcdctl beside it
 #
-# For each given etcd, detcd joins a cluster of two members of etcd, and two members of etcd join a member of detcd. (An
-# older etcd cannot join detcd alone, so its first member begins with detcd.) Members join by a snapshot. Then every member
-# leads once, and writes go through all of them. Uses a temporary folder and free loopback ports; KEEP=1 keeps the folder.
-# Exit codes: 0 equal hashes everywhere, 1 a failure, 2 wrong arguments.
+# For each given etcd, detcd joins a cluster of two etcd members, and two etcd members join a detcd member. (An
+# older etcd cannot join detcd alone, so its first member starts with detcd.) Members join by a snapshot. Then every member
+# leads once, and writes go through all of them. Uses free loopback ports and a temporary directory, which KEEP=1 keeps.
+# Exit codes: 0 equal hashes everywhere, 1 a failure, 2 usage error.
 
 # shellcheck source=tests/scripts/tls-common.sh
 source "$(dirname "$0")/tls-common.sh"

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Replaces all certificates of a running cluster, and shows that no client notices.
+# Rotates all certificates of a running cluster, and shows that no client notices.
 #
 #   rotate.sh ETCD [ETCDCTL]                       default: the etcdctl beside ETCD
 #
 # Three members use mutual TLS for clients and peers. Under load the script replaces their certificates, then the
-# certificate authority (first both, then new certificates, then the new one alone), then the revocation lists, and at last
-# offers broken files. Member m1 gets its files as from a Kubernetes secret: a symbolic link to their folder is replaced.
-# Those of m2 are overwritten. Those of m3 too, and it gets SIGHUP.
+# CA (first both CAs, then new certificates, then the new CA alone), then the CRLs, and finally
+# offers broken files. Member m1 gets its files as from a Kubernetes secret: a symlink to their directory is replaced.
+# The files of m2 and m3 are overwritten, and m3 gets SIGHUP.
 #
-# The load: new connections of etcdctl and curl, one connection of curl to each member, and one watch that must receive
-# every put. Uses a temporary folder and free loopback ports; KEEP=1 keeps the folder. Exit codes: 0 all as expected, 1 a
-# failed request or check, 2 wrong arguments.
+# The load: new etcdctl and curl connections, one curl connection to each member, and one watch that must receive
+# every put. Uses free loopback ports and a temporary directory, which KEEP=1 keeps. Exit codes: 0 all as expected, 1 a
+# failed request or check, 2 usage error.
 
 # shellcheck source=tests/scripts/tls-common.sh
 source "$(dirname "$0")/tls-common.sh"

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Exchanges snapshots and data directories between detcd and etcd 3.5, and compares HashKV after every step.
 #
-#   snapshots-both-ways.sh [FOLDER OF DETCD'S BINARIES]      with jepsen-like; default target/debug
+#   snapshots-both-ways.sh [DETCD_BIN_DIR]      with jepsen-like; default target/debug
 #
 # Steps: detcd restores a snapshot of etcd, for itself and for etcd; etcd restores it for detcd; detcd imports the data
 # directory of etcd; etcd restores a snapshot of detcd. Then a detcd member joins an etcd member, and an etcd continues with
 # the joined member's data directory, after its newest snapshot is copied to etcd's database file.
-# Leases and users must be preserved. Uses a temporary folder and free loopback ports. Downloads etcd 3.5.1.
+# Leases and users must be preserved. Uses a temporary directory and free loopback ports. Downloads etcd 3.5.1.
 
 # shellcheck source=tests/scripts/common.sh
 source "$(dirname "$0")/common.sh"

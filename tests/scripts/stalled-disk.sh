@@ -4,8 +4,8 @@
 #
 #   stalled-disk.sh [ROUNDS]      default 5
 #
-# A preloaded library, compiled here with cc, blocks fsync and fdatasync of one member. The programs are etcd and etcdctl of
-# target/release, or of $BIN. Exit codes: 0 success, 1 a failure, 2 wrong arguments. KEEP=1 keeps the data directories.
+# A preloaded library, compiled here with cc, blocks fsync and fdatasync of one member. Uses etcd and etcdctl from
+# target/release, or from $BIN. Exit codes: 0 success, 1 a failure, 2 usage error. KEEP=1 keeps the data directories.
 
 # shellcheck source=tests/scripts/common.sh
 source "$(dirname "$0")/common.sh"

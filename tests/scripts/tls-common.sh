@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for the scripts that test TLS. Sourced, not run. The script then works in the temporary folder.
+# Functions for the scripts that test TLS. Sourced, not run. The script then works in the temporary directory.
 # shellcheck source=tests/scripts/common.sh
 source "$(dirname "$0")/common.sh"
 need openssl curl

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Shows which TLS connections a server accepts: versions, cipher suites, and certificates of server and client.
+# Shows which TLS connections a server accepts: versions, cipher suites, and server and client certificates.
 #
 #   tls-matrix.sh ETCD [OTHER ETCD]
 #
-# Each row is a connection of openssl or curl with a request for /version. The table shows the outcome for detcd and,
+# Each row is an openssl or curl connection with a request for /version. The table shows the outcome for detcd and,
 # beside it, for the other etcd; a differing row has its reason, or the mark "differs". Also checks detcd's outcome against
-# what the script expects. ROWS=revoked shows the rows with that word only. Uses a temporary folder and free loopback
-# ports; KEEP=1 keeps the folder.
+# what the script expects. ROWS=revoked shows the rows with that word only. Uses a temporary directory and free loopback
+# ports; KEEP=1 keeps the directory.
 #
-# Exit codes: 0 all as expected, 1 an unexpected outcome or difference, 2 wrong arguments.
+# Exit codes: 0 all as expected, 1 an unexpected outcome or difference, 2 usage error.
 
 # shellcheck source=tests/scripts/tls-common.sh
 source "$(dirname "$0")/tls-common.sh"

@@ -14,10 +14,10 @@ _SESSION = pytest.StashKey[Session]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    group = parser.getgroup("detcd", "an etcd that fails")
-    group.addoption("--etcd-seeds", default="3", metavar="N|A..B", help="the seeds of each test with etcd (default: 3)")
-    group.addoption("--etcd-args", default="", metavar="FLAGS", help="more flags for `jepsen-like serve`")
-    group.addoption("--etcd-out", default="etcd-reports", metavar="DIR", help="the folder for the reports")
+    group = parser.getgroup("detcd", "etcd with fault injection")
+    group.addoption("--etcd-seeds", default="3", metavar="N|A..B", help="seeds for each test using etcd (default: 3)")
+    group.addoption("--etcd-args", default="", metavar="FLAGS", help="extra flags for `jepsen-like serve`")
+    group.addoption("--etcd-out", default="etcd-reports", metavar="DIR", help="directory for the reports")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

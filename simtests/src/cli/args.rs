@@ -85,12 +85,12 @@ pub fn percent(text: &str) -> Result<u32, String> {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Form {
-    /// For people
+    /// Human-readable
     #[default]
     Text,
     /// For `merge` and other tools
     Json,
-    /// For continuous integration
+    /// For CI
     Junit,
 }
 

@@ -25,7 +25,7 @@ use std::{
 pub struct Corpus {
     #[command(subcommand)]
     command: Command,
-    /// The folder of the corpus
+    /// The corpus directory
     #[arg(long, global = true, value_name = "DIR", default_value = "simtests/regressions")]
     dir: PathBuf,
 }
@@ -36,8 +36,8 @@ Examples:
   cargo etcdsim corpus add 9c1f-all-m12 --to lost-vote --description 'A vote was sent before it was on disk.'
   cargo etcdsim corpus prune                     drop tokens of other versions
 
-A corpus is a folder of text files. Lines that begin with # describe the bug, every other line is a run: a token, a seed,
-or the name of a saved failure in the same folder.";
+A corpus is a directory of text files. Lines that begin with # describe the bug, every other line is a run: a token, a seed,
+or the name of a saved failure in the same directory.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -49,7 +49,7 @@ enum Command {
         /// The description of the bug
         #[arg(long)]
         description: String,
-        /// The file, without its ending
+        /// The file, without its extension
         #[arg(long, value_name = "NAME", default_value = "found")]
         to: String,
     },
@@ -58,7 +58,7 @@ enum Command {
         /// Only these: tokens, seeds, or files that `run --out` saved
         #[arg(value_name = "TOKEN|FILE|SEED")]
         what: Vec<String>,
-        /// How many runs at the same time [default: one per core]
+        /// Number of parallel runs [default: one per core]
         #[arg(long, value_name = "J")]
         jobs: Option<usize>,
         /// The format of the summary on standard output

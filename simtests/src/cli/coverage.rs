@@ -18,7 +18,7 @@ const SEEDS_ENOUGH: u64 = 1_000;
 #[derive(Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Coverage {
-    /// Files that `run --out` or `run --summary json` wrote, or folders with such files in them
+    /// Files that `run --out` or `run --summary json` wrote, or directories that contain them
     #[arg(value_name = "FILE|DIR", required = true)]
     files: Vec<PathBuf>,
 }
@@ -29,7 +29,7 @@ Examples:
   cargo etcdsim coverage night/*/summary.json
 
 Exit codes: 0 clean, or fewer than 1,000 seeds of the profiles all or swarm were run; 1 an expected fault or moment never \
-happened in 1,000 seeds or more; 2 wrong usage.";
+happened in 1,000 seeds or more; 2 usage error.";
 
 impl Coverage {
     pub(super) fn run(&self) -> Result<u8, Error> {

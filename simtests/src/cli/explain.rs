@@ -19,19 +19,19 @@ use std::{
 
 /// Explain a failure: the verdict, the faults that it needs, and the events that led to it
 ///
-/// Runs the failure again without some of its faults, clients and settings, to find those that it needs. A run
+/// Runs the failure again without some of its faults, clients and settings, to find which it needs. A run
 /// counts as the same failure if the same checker blames the same member.
 #[derive(Args)]
 pub struct Explain {
     #[command(flatten)]
     subject: Subject,
-    /// How many events to show, at most, in each list
+    /// Maximum number of events in each list
     #[arg(long, value_name = "N", default_value = "10")]
     last: usize,
     /// How long to search for what the failure needs
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = args::duration)]
     budget: Duration,
-    /// Maximum number of runs in the search; 0 for no search. If it ends before --budget does, the text can be repeated
+    /// Maximum number of runs in the search; 0 for no search. If reached within --budget, the output is reproducible
     #[arg(long, value_name = "N", default_value = "1000")]
     runs: u64,
     /// Also show the plan, the parts that the failure does not need, and the checker's full report

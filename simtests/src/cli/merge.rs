@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Merge {
-    /// Files that `run --out` or `run --summary json` wrote, or folders with such files in them
+    /// Files that `run --out` or `run --summary json` wrote, or directories that contain them
     #[arg(value_name = "FILE|DIR", required = true)]
     files: Vec<PathBuf>,
     /// The format on standard output
@@ -24,10 +24,10 @@ Examples:
   cargo etcdsim run --seeds 10000 --shard 1/2 --out one     on one machine
   cargo etcdsim run --seeds 10000 --shard 2/2 --out two     on another
   cargo etcdsim merge one/summary.json two/summary.json     as if one machine had run all
-  cargo etcdsim merge --summary junit out > junit.xml       every summary.json below a folder
+  cargo etcdsim merge --summary junit out > junit.xml       every summary.json under a directory
 
-Counts, failures and the transcript are what one machine would have seen; CPU seconds add up, the wall clock is that of
-the slowest. The exit code is the one that `run` would have ended with.";
+Counts, failures and the transcript are what one machine would have seen; CPU seconds add up, wall-clock time is
+the slowest machine's. The exit code is the same as for `run`.";
 
 impl Merge {
     pub(super) fn run(&self) -> Result<u8, Error> {

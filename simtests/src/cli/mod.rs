@@ -23,8 +23,8 @@ use std::process::ExitCode;
 /// Deterministic simulation of whole etcd clusters, with faults, from seeds.
 ///
 /// One seed is one run: a cluster of 1, 3 or 5 real members (the code that ships), clients that read and write, and
-/// faults: members crash, machines lose power, disks lose what was not synced, links lose, repeat, delay and cut
-/// messages. Then everything heals: every member must answer soon, all must hold the same data, nothing acknowledged
+/// faults: members crash, machines lose power, disks lose writes not yet fsynced, links drop, duplicate, delay and cut
+/// messages. Then everything heals: every member must respond soon, all must hold the same data, nothing acknowledged
 /// may be lost, and the history must be linearizable. The same seed gives the same run on every machine.
 #[derive(Parser)]
 #[command(name = "etcdsim", version, long_version = VERSION.as_str(), after_long_help = EXAMPLES)]
@@ -45,18 +45,18 @@ const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim run --seeds 1000                 the first thousand seeds on every core
   cargo etcdsim run --time 10m --out found       as many as ten minutes allow, with a file for each failure
-  cargo etcdsim replay 9c1f-all-m12               one of them: its plan and its verdict
+  cargo etcdsim replay 9c1f-all-m12              one seed: its plan and its verdict
   cargo etcdsim replay 0x9c1f --trace            and every event, one per line
   cargo etcdsim coverage found                   how often each fault happened, and which never did
   cargo etcdsim corpus run                       every seed that once found a bug
   cargo etcdsim-bugs run --seeds 1000 --seeded-bug vote_no_sync
                                                  runs until a seed finds this bug
 
-A failure is one line. It ends with the command that shows it again:
+A failure is one line. It ends with the command that reproduces it:
   FAIL linearizability seed=0x9c1f event=48211 (…)  replay: cargo etcdsim replay 9c1f-all-m12
 
-Exit codes: 0 clean, 1 a rule was broken, 2 undecided or wrong usage, 3 the simulator itself is wrong or a replay \
-differs, 130 interrupted (the summary is still printed).";
+Exit codes: 0 clean, 1 a violation, 2 undecided or usage error, 3 a simulator bug or a replay that \
+diverges, 130 interrupted (the summary is still printed).";
 
 #[derive(Subcommand)]
 enum Command {

@@ -28,7 +28,7 @@ pub struct Replay {
     /// With --trace, stop at this event
     #[arg(long, value_name = "EVENT", requires = "trace")]
     until: Option<usize>,
-    /// Stop a member's recording behind this turn, or at this time of its logs, and show state, log and messages
+    /// Stop a member's recording after this turn, or at this log timestamp, and show state, log and messages
     #[arg(long, value_name = "TURN|TIME", value_parser = recording::stop)]
     at: Option<Stop>,
     #[command(flatten)]
@@ -39,23 +39,23 @@ const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim replay 9c1f-all-m12                          its plan, what it did, its verdict
   cargo etcdsim replay 9c1f-all-m12 --trace                  and every event, one per line
-  cargo etcdsim replay 9c1f-all-m12 --html run.html          as a picture
-  cargo etcdsim replay found/failures/9c1f-all-m12-….json    must give the saved failure, to the event
+  cargo etcdsim replay 9c1f-all-m12 --html run.html          as an HTML page
+  cargo etcdsim replay found/failures/9c1f-all-m12-….json    must reproduce the saved failure, to the event
   cargo etcdsim replay 0x9c1f --profile quick               a seed of the current version
-  cargo etcdsim replay /var/lib/etcd-recording              the life of a member that ran with `etcd --record`
+  cargo etcdsim replay /var/lib/etcd-recording              a member that ran with `etcd --record`
   cargo etcdsim replay DIR --at 2026-01-31T03:04:05Z        its state, log and messages at that time
   cargo etcdsim replay DIR1 DIR2 DIR3                       several members, checked against each other
 
 A token is seed, profile, engine and version: 9c1f-all-m12 is seed 0x9c1f of the profile all in the member simulation
 (m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 12 of the steps
 that draw plans. A token keeps its plan when later versions are added. A file holds the plan and its random choices, and is replayed from them.
-9c1f-all-m12@812345.5f is a branch, as `run --explore` makes them: it leaves that run after 812,345 microseconds.
+9c1f-all-m12@812345.5f is a branch, as `run --explore` makes them: it forks from that run after 812,345 microseconds.
 
-A directory has the recording of a member. It is played by the core of this version, which must decide as the recorded one \
-did. --trace, --html and --export work as for a run; a page has the last 20,000 events.
+A directory holds a member's recording. This version's core replays it, and must make the same decisions as the recorded \
+core. --trace, --html and --export work as for a run; a page has the last 20,000 events.
 
-Exit codes: 0 clean, 1 a rule was broken, 2 undecided or wrong usage, 3 the simulator itself is wrong, the \
-version is another, or the run differs from the file.";
+Exit codes: 0 clean, 1 a violation, 2 undecided or usage error, 3 a simulator bug, a \
+version mismatch, or a run that diverges from the file.";
 
 impl Replay {
     pub(super) fn run(&self) -> Result<u8, Error> {

@@ -31,10 +31,10 @@ const FILES_PER_FINGERPRINT: u64 = 100;
 #[derive(Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct Run {
-    /// How many seeds from 0 on, or which: 1000, 5000..6000, 9c1f..+500 [default: 100, or no end with --time]
+    /// Number of seeds from 0, or a range: 1000, 5000..6000, 9c1f..+500 [default: 100, or no limit with --time]
     #[arg(long, value_name = "N|A..B", value_parser = args::seeds)]
     seeds: Option<Seeds>,
-    /// Only this seed; with --time or --until-failure, from this seed on. Decimal, 0x hexadecimal, or a commit's hash
+    /// Only this seed; with --time or --until-failure, from this seed on. Decimal, 0x hexadecimal, or a commit hash
     #[arg(long, value_name = "SEED", conflicts_with = "seeds", value_parser = parse_seed)]
     seed: Option<u64>,
     /// Run until a seed fails
@@ -46,10 +46,10 @@ pub struct Run {
     /// Give most seeds more faults
     #[arg(long, conflicts_with = "no_aim")]
     explore: bool,
-    /// How many seeds at the same time [default: one per core]
+    /// Number of parallel runs [default: one per core]
     #[arg(long, value_name = "J")]
     jobs: Option<usize>,
-    /// Go on after a failure
+    /// Continue after a failure
     #[arg(long)]
     keep_going: bool,
     /// The kind of runs: all, swarm, quick, disk, watch, lease, auth, members, space, restore, values
@@ -58,7 +58,7 @@ pub struct Run {
     /// Which simulation to use
     #[arg(long, value_enum, default_value = "member")]
     sim: Engine,
-    /// This process is the I-th of N that share the seeds
+    /// Run the I-th of N shards of the seeds
     #[arg(long, value_name = "I/N", value_parser = args::shard)]
     shard: Option<Shard>,
     /// Run this share of the seeds twice and compare
@@ -82,8 +82,8 @@ pub struct Run {
 const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim run --seeds 1000                        seeds 0 to 999 on every core; stops at the first failure
-  cargo etcdsim run --seeds 5000..6000 --jobs 1         these, on one
-  cargo etcdsim run --seeds $(git rev-parse HEAD)..+300 three hundred that belong to this commit
+  cargo etcdsim run --seeds 5000..6000 --jobs 1         a range, on one core
+  cargo etcdsim run --seeds $(git rev-parse HEAD)..+300 300 seeds derived from this commit
   cargo etcdsim run --until-failure                     all seeds, until one fails
   cargo etcdsim run --time 10m --keep-going --out found ten minutes, with a file for each failure
   cargo etcdsim run --time 1h --shard 3/20 --out out    the third of twenty machines; see `etcdsim merge`
@@ -96,17 +96,17 @@ Examples:
                                                         run until a seed finds this bug
 
 Profiles:
-  all      the other profiles in turn and together, with faults and checks that only this one has
+  all      the other profiles in turn and together, with faults and checks of its own
   swarm    fixed members without users or quota         quick   at most three members and short storms
   disk     disks and power; the links are fine          watch   many watchers, deletes and compactions
   lease    many leases                                  auth    users with permissions that change
   members  members are added, removed and replaced      space   a small quota, and automatic compaction
   restore  clusters that begin with data                values  large values, which move to checkpoints
 
-Failures are printed as they are found, one line each, and at the end once per fingerprint: the checker and the text without
+Failures are printed as they are found, one line each, and at the end once per fingerprint: checker and message without
 the parts that differ between seeds. At most 100 files are kept for one fingerprint.
 
-Exit codes: 0 clean, 1 a rule was broken, 2 undecided or wrong usage, 3 the simulator itself is wrong, \
+Exit codes: 0 clean, 1 a violation, 2 undecided or usage error, 3 a simulator bug, \
 130 interrupted (the summary is still written).";
 
 impl Run {

@@ -28,7 +28,7 @@ Examples:
   cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
                               compares `run --explore` with plain seeds
   cargo etcdsim-bugs bugs --check simtests/museum/found.json
-                              looks for the quick ones again; fails if one takes three times as many seeds")]
+                              rechecks the quick bugs; fails if a bug takes three times as many seeds")]
 pub struct Bugs {
     /// Only these bugs
     #[arg(long, value_name = "BUG", value_delimiter = ',', value_parser = SeededBug::ALL.map(SeededBug::name))]
@@ -47,28 +47,28 @@ pub struct Bugs {
     /// How long to shrink the first failure of each bug
     #[arg(long, value_name = "TIME", value_parser = args::duration)]
     shrink: Option<Duration>,
-    /// Also look for these by consequences only, with triggered faults and without
+    /// Also look for these bugs by consequences only, with triggered faults and without
     #[arg(long, value_name = "BUG", value_delimiter = ',', value_parser = SeededBug::ALL.map(SeededBug::name))]
     unaimed: Vec<String>,
     /// Maximum number of seeds for one catch without triggered faults [default: --budget]
     #[arg(long, value_name = "SEEDS")]
     unaimed_budget: Option<u64>,
-    /// Also compare the CPU time of plain seeds with that of `run --explore` for these
+    /// Also compare the CPU time of plain seeds and `run --explore` for these bugs
     #[arg(long, value_name = "BUG", value_delimiter = ',', value_parser = SeededBug::ALL.map(SeededBug::name))]
     explored: Vec<String>,
-    /// Add the figures of an earlier hunt for other bugs. --explored takes those of plain seeds from it
+    /// Merge an earlier hunt's results for other bugs. --explored reuses its plain-seed results
     #[arg(long, value_name = "FILE")]
     with: Option<PathBuf>,
     /// Write the results as Markdown
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Write the figures as JSON, for `--check`
+    /// Write the results as JSON, for `--check`
     #[arg(long, value_name = "FILE")]
     numbers: Option<PathBuf>,
     /// Look for the bugs that were found quickly, and fail if one takes three times as many seeds as in this file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["out", "numbers", "only"])]
     check: Option<PathBuf>,
-    /// With `--check`, look for the I-th of N parts only
+    /// With `--check`, run only the I-th of N shards
     #[arg(long, value_name = "I/N", requires = "check", value_parser = args::shard)]
     shard: Option<Shard>,
 }

@@ -23,7 +23,7 @@ pub struct Shrink {
     /// How long to try
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = args::duration)]
     budget: Duration,
-    /// Where to save the small failure [default: NAME.small.json in this folder]
+    /// Where to save the shrunk failure [default: NAME.small.json in this directory]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }

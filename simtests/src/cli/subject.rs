@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 pub struct Subject {
     /// A token (9c1f-all-m12), a file that `run --out` or `shrink` saved, or a seed (decimal, 0x hexadecimal, a
-    /// commit's hash)
+    /// commit hash)
     #[arg(value_name = "TOKEN|FILE|SEED")]
     pub what: String,
     /// The profile for a seed; tokens and files have their own

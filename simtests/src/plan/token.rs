@@ -7,14 +7,14 @@ use clap::ValueEnum;
 use detcd_runtime_sim::HAS_MADSIM;
 use std::{fmt, str::FromStr};
 
-/// The simulation that runs a seed. The same seed is another run for each.
+/// The simulation that runs a seed. The same seed gives a different run in each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Engine {
-    /// Members as tasks on madsim's nodes: the code that ships, from the API to the log writer
+    /// Members as tasks on madsim's nodes: the code that ships, from the API to the WAL writer
     #[cfg_attr(madsim, default)]
     #[cfg_attr(not(madsim), value(skip))]
     Member,
-    /// Members on a plain queue of tasks: faster
+    /// Members on a plain task queue: faster
     Replica,
     /// Members as tasks on that queue, as an etcdsim from `cargo install` runs them
     #[cfg_attr(not(madsim), default, value(name = "member", alias = "queue"))]

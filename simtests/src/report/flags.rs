@@ -19,12 +19,12 @@ pub struct RunFlags {
     #[arg(long = "seeded-bug", value_name = "BUG", value_parser = SeededBug::ALL.map(SeededBug::name), hide_possible_values = true)]
     #[serde(rename = "plant", skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// Check consequences only: not whether a member sent a message before its disk had synced, or served a read
+    /// Check consequences only: not whether a member sent a message before its fsync completed, or served a read
     /// without a quorum, but whether that did harm
     #[arg(long)]
     #[serde(skip_serializing_if = "Not::not")]
     pub consequences_only: bool,
-    /// Use no triggered faults, but as many at random times
+    /// Replace triggered faults with as many at random times
     #[arg(long)]
     #[serde(skip_serializing_if = "Not::not")]
     pub no_aim: bool,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct Outputs {
-    /// Write the run as one HTML page that needs no network
+    /// Write the run as a self-contained HTML page
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
     /// Show the first event that differs from another run: a seed, run without seeded bugs, or a file with a recording,
@@ -21,7 +21,7 @@ pub struct Outputs {
     /// Export the run in the format of another tool
     #[arg(long, value_enum, value_name = "FORMAT", requires = "out")]
     pub export: Option<Format>,
-    /// The file of the export; for `robustness` and `members` a directory
+    /// The output file; for `robustness` and `members` a directory
     #[arg(long, value_name = "PATH", requires = "export")]
     pub out: Option<PathBuf>,
 }

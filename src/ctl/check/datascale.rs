@@ -17,7 +17,7 @@ Writes keys and values of 512 bytes each, and deletes them afterwards:
   l    1,000,000 from 500
   xl   3,000,000 from 1,000
 
-The memory is that of the first endpoint, read from its /metrics.";
+Memory usage is read from the first endpoint's /metrics.";
 
 /// Check the memory usage of holding data for different workloads on a given server endpoint
 #[derive(Args, Debug)]

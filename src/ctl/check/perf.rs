@@ -20,7 +20,7 @@ Writes keys of 256 and values of 1,024 bytes for one minute, and deletes them af
   l    8,000 from 500
   xl   15,000 from 1,000
 
-Passes if more than 90 % of that rate are reached, no write takes longer than 0.5 s, and the standard deviation is at most \
+Passes if throughput exceeds 90 % of that rate, no write takes longer than 0.5 s, and the standard deviation is at most \
 0.1 s. Otherwise the exit code is 1.";
 
 /// Check the performance of the etcd cluster

@@ -27,32 +27,32 @@ use crate::cli::{Exit, write_out};
 use crate::go::human_size;
 
 const AFTER_HELP: &str = "\
-Asks all members at once, also if some are down, and writes nothing to the cluster. The first line is the verdict. Exits with 1 \
+Queries all members in parallel, even if some are down, and never writes to them. The first line is the verdict. Exits with 1 \
 if the cluster is unhealthy.
 
-Without --output and -w it prints a summary. The page and the JSON also have the settings and measurements of each member, the \
-largest prefixes of keys, and the warnings and errors of the given logs.
+Without --output and -w it prints a summary. The HTML and JSON reports add the settings and measurements of each member, the \
+largest key prefixes, and the warnings and errors of the given logs.
 
 Examples:
   etcdctl diagnose
-  etcdctl diagnose --output report.html   a page for the browser, on paper too
+  etcdctl diagnose --output report.html   a printable HTML report
   etcdctl diagnose -w json | jq .findings
   etcdctl diagnose --output report.html --log /var/log/etcd.log --no-keys";
 
-/// Finds out what is wrong with a cluster (not in etcd's etcdctl)
+/// Diagnoses cluster problems (not in etcd's etcdctl)
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct DiagnoseArgs {
-    /// Write the page to this file, or JSON if the name ends with .json or with -w json
+    /// Write HTML to this file, or JSON if the name ends with .json or with -w json
     #[arg(long, value_name = "FILE")]
     output: Option<String>,
-    /// Also show the end of this log of a member; can be repeated
+    /// Include the tail of this member log; can be repeated
     #[arg(long, value_name = "FILE")]
     log: Vec<String>,
-    /// Leave out keys: the largest prefixes, and all but the messages of logs
+    /// Omit keys: the largest prefixes, and all log fields but the message
     #[arg(long)]
     no_keys: bool,
-    /// Ask the members that --endpoints does not name, too [default: true]
+    /// Also query members that are not in --endpoints [default: true]
     #[arg(long)]
     cluster: Option<bool>,
     #[arg(hide = true)]

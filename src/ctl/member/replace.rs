@@ -27,7 +27,7 @@ Example:
 /// Interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Replaces a member by a new one
+/// Replaces a member with a new member
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl member replace <member ID> <peer URLs> [options]")]
 pub struct ReplaceArgs {

@@ -9,7 +9,7 @@ use detcd_driver::startup::{import, restored};
 use super::{FILES, log, log_folder};
 use crate::cli::Exit;
 
-/// Makes a data directory from that of a stopped etcd member, 3.4 to 3.7
+/// Imports the data directory of a stopped etcd member, 3.4 to 3.7
 ///
 /// The member keeps its ID, its log position and its place in the cluster. The source is not modified. `etcd` does the same
 /// in place when it starts on such a directory.

@@ -24,8 +24,8 @@ use crate::data_dir::files;
 use crate::go::{self, describe};
 
 const AFTER_HELP: &str = "\
-An etcd also refuses a directory whose cluster version is above its own. `etcdctl downgrade enable <version>` lowers both \
-while the cluster runs, and is the usual way back.
+etcd also refuses a directory whose cluster version is above its own. `etcdctl downgrade enable <version>` lowers both \
+while the cluster runs, and is the usual way to roll back.
 
 Example:
   etcdutl migrate --data-dir default.etcd --target-version 3.6";

@@ -39,7 +39,7 @@ struct Utl {
     /// Set the output format: simple, json, fields, table or protobuf
     #[arg(short = 'w', long, global = true, value_name = "FORMAT", default_value = "simple")]
     write_out: String,
-    /// Time to wait for the lock of a running member; 0 waits without end
+    /// Time to wait for a running member's file lock; 0 waits indefinitely
     #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = go::parse_duration)]
     timeout: Duration,
 }

@@ -47,7 +47,7 @@ pub struct RestoreArgs {
     /// Number of revisions to skip, with --mark-compacted [default: 1000000000]
     #[arg(long, value_name = "N")]
     bump_revision: Option<i64>,
-    /// Compact all revisions before the skipped ones
+    /// Compact all revisions before the skipped range
     #[arg(long)]
     mark_compacted: bool,
     /// Continue with the snapshot's revisions. Clients that saw later revisions of the old cluster, such as Kubernetes API

@@ -22,7 +22,7 @@ use crate::data_dir::files;
 use crate::go::describe;
 
 const AFTER_HELP: &str = "\
-For a cluster without any healthy member. If one is healthy, remove this member and add it again instead.
+For a cluster without any healthy member. Otherwise, remove this member and add it again instead.
 
 Exit code: 0 if nothing is lost; 7 if the snapshot was written and changes are or may be lost; 1 if none was written.
 
@@ -45,7 +45,7 @@ pub struct SalvageArgs {
     /// Use a checkpoint with a wrong checksum if it can be decoded; some values may be corrupt
     #[arg(long)]
     skip_hash_check: bool,
-    /// Stop before the first change that is lost, in a state that once existed
+    /// Stop before the first lost change, in a state that once existed
     #[arg(long)]
     until_lost: bool,
     /// Also apply records that cannot be proven to be this member's; they may be another cluster's

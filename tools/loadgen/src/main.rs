@@ -16,15 +16,15 @@ These fill an empty server with `keys` keys, and report the maximum latency of a
 stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke, stall-renewals
 
   connections=1    connections, each with its own thread
-  clients=1        requests in flight on all connections; streams of watchers
+  clients=1        requests in flight on all connections; watch streams
   per-stream=1     watchers on each stream
   keys=100000      keys that exist
-  value=256        bytes of a value
+  value=256        value size in bytes
   seconds=2        time to measure
   fill=FROM..TO    instead of a time, one request for each of these keys
   pause-us=0       time between a response and the next request
   processes=ID,…   measure the CPU time of these servers
-  disturbed=PATH   count requests separately while a file exists whose path begins like this, then end";
+  disturbed=PATH   count requests separately while a file with this path prefix exists, then exit";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

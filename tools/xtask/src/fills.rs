@@ -21,7 +21,7 @@ use crate::cargo::{release, target_dir};
 
 pub const HELP: &str = "\
 Each seed draws one or three members, a memory limit, a disk, and the shape of keys, values, leases and history. Clients write \
-until NOSPACE. The members are killed and started again, and must have every acknowledged revision. Then everything is revoked \
+until NOSPACE. The members are killed and restarted, and must have every acknowledged revision. Then everything is revoked \
 or deleted in single requests, and compacted, and writes must work again. It needs root for the loop and tmpfs mounts.
 
 Example:
@@ -29,7 +29,7 @@ Example:
 
 #[derive(Args)]
 pub struct Options {
-    /// A cgroup with the memory controller, in which others may be created
+    /// A cgroup with the memory controller, in which child cgroups may be created
     #[arg(long, value_name = "DIR")]
     pub cgroup: PathBuf,
     /// The server under test, instead of a release build
@@ -40,7 +40,7 @@ pub struct Options {
     pub first: u64,
     #[arg(long, default_value_t = FILLS)]
     pub fills: u64,
-    /// Fills that run at the same time
+    /// Number of parallel fills
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
 }

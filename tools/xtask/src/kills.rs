@@ -17,7 +17,7 @@ use crate::bench::{Folder, Stop};
 use crate::cargo::{release, target_dir};
 
 pub const HELP: &str = "\
-The writer takes small puts from several clients, and every second time a large put, in whose write to the WAL it is killed. \
+The writer takes small puts from several clients, and every second time a large put, during whose WAL write it is killed. \
 Then this server starts on a copy of the directory, and the writer on the directory. Both must have every acknowledged \
 revision, and the same HashKV.
 

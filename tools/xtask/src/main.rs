@@ -39,24 +39,24 @@ struct Args {
 enum Task {
     /// Check everything without changing a file: format, tidy, purity, licences, scripts, core without std, clippy, generated code
     ///
-    /// All steps run even if one fails. `cargo xtask fix` repairs some of the faults.
+    /// All steps run even if one fails. `cargo xtask fix` repairs some of the problems.
     Verify {
         /// Also run `cargo test --workspace`
         #[arg(long)]
         tests: bool,
     },
-    /// Repair faults automatically: generated code, clippy's safe suggestions, format
+    /// Fix problems automatically: generated code, clippy's safe suggestions, format
     Fix,
     /// Run the checks of every push: verify, all tests, fixed and fresh simulator seeds, and a sample of the seeded bugs
     ///
     /// `.ci/run` calls this. It takes minutes; use `verify` and `cargo test -p CRATE` while working.
     Ci,
-    /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh chains of certificates, all client
-    /// programs, the archive, the interfaces of the public libraries, other platforms, the minimum Rust, packages, and all scripts
+    /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh certificate chains, all client
+    /// programs, the archive, the APIs of the public libraries, other platforms, the MSRV, packages, and all scripts
     ///
     /// Run this before a release.
     Soak(soak::Options),
-    /// Check project rules that the compiler does not know
+    /// Check project rules that the compiler cannot enforce
     #[command(after_help = tidy::rules_help())]
     Tidy,
     /// Check which crates may depend on which
@@ -79,22 +79,22 @@ enum Task {
     /// Check that `jepsen-like serve` finds the mistakes of the example applications
     #[command(after_help = clients::applications::HELP)]
     Applications(clients::applications::Options),
-    /// Test the archive on a real S3 server that fails, and measure what it costs
+    /// Test the archive on a real S3 server with faults, and measure its overhead
     #[command(after_help = archive::HELP)]
     Archive(archive::Options),
-    /// Kill another server under load, and start this one on what is left
+    /// Kill another server under load, and start detcd on its data directory
     #[command(after_help = kills::HELP)]
     Kills(kills::Options),
     /// Fill members to their memory and disk limits, kill them, and empty them
     #[command(after_help = fills::HELP)]
     Fills(fills::Options),
-    /// Compare the speed and memory of this etcd with those of another one
+    /// Compare the speed and memory usage of this etcd with another etcd
     #[command(after_help = bench::HELP)]
     Bench(bench::Options),
-    /// Build a program that is faster by profile-guided optimization
+    /// Build a binary with profile-guided optimization
     #[command(after_help = pgo::HELP)]
     Pgo(pgo::Options),
-    /// Make the files of a release: archive, container image, Debian package, Helm chart
+    /// Build the release artifacts: archive, container image, Debian package, Helm chart
     #[command(after_help = package::HELP)]
     Package(package::Options),
 }

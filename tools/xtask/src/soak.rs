@@ -18,10 +18,10 @@ pub struct Options {
     /// A real etcd 3.7 with its etcdctl beside it; without it, the scripts that compare with it are skipped
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
-    /// Scripts test etcd, etcdctl, etcdutl and jepsen-like of this folder instead of a release build
+    /// Scripts test etcd, etcdctl, etcdutl and jepsen-like from this directory instead of a release build
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
-    /// A cgroup with the memory controller, in which the fills create others; without it, they are skipped
+    /// A cgroup with the memory controller, in which the fills create child cgroups; without it, the fills are skipped
     #[arg(long, value_name = "DIR")]
     cgroup: Option<PathBuf>,
 }

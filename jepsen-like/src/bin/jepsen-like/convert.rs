@@ -24,9 +24,9 @@ Examples:
   jepsen-like convert history.edn --to json --out h.json    for elle-cli
   jepsen-like convert report/ --to jsonl --out h.jsonl      with its watches
 
-What the other format has no words for is left out and counted on standard error
-if a verdict on the rest is still true; else nothing is written, and the
-operation is named by its line.")]
+Operations that the format cannot express are omitted and counted on stderr
+if a verdict on the rest still holds; otherwise nothing is written, and the
+operation's line is reported.")]
 pub struct ConvertArgs {
     /// A history in any format that `check` reads
     #[arg(value_name = "FILE|DIR")]

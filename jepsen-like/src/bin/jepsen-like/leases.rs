@@ -27,7 +27,7 @@ const WINDOW: i64 = 100;
 /// Grants very many leases, renews them, lets them expire, and measures the cost
 #[derive(Args)]
 pub struct LeasesArgs {
-    /// The server: a program, http://HOST:PORT, or 3.5.1 or 3.4.23 to fetch a real etcd
+    /// The server: a binary, http://HOST:PORT, or 3.5.1 or 3.4.23 to fetch a real etcd
     #[arg(long, value_name = "SERVER")]
     a: String,
     #[arg(long, default_value_t = 100_000)]
@@ -43,7 +43,7 @@ pub struct LeasesArgs {
     watch: u64,
     #[command(flatten)]
     tls: TlsArgs,
-    /// The folder for the server's data
+    /// The directory for the server's data
     #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
     dir: PathBuf,
 }

@@ -28,13 +28,13 @@ pub enum Format {
     Perfetto,
     /// The history for Jepsen's checkers, as registers by key
     Edn,
-    /// A directory as etcd's robustness tests leave it, for their validators
+    /// A report directory for the validators of etcd's robustness tests
     Robustness,
     /// The whole recording as JSON
     Recording,
     /// A directory for each member with the recording of its core, as `etcd --record` writes it
     Members,
-    /// The steps of Raft, for the trace validation of etcd-io/raft with TLC
+    /// Raft steps, for etcd-io/raft's trace validation with TLC
     Tla,
 }
 

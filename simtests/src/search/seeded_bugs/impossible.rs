@@ -22,19 +22,19 @@ const JOINT: &str = "a request that leads to a joint configuration";
 const LISTENING: &str = "members that accept messages from removed members; ours reject them";
 const SLOW_APPLY: &str = "a disk on which two changes outlast an election";
 const REWRITING: &str = "a defragmentation that rewrites a file";
-const OVERLAP: &str = "leaders that send a second checkpoint before the first is answered; ours wait";
+const OVERLAP: &str = "leaders that send a second checkpoint before the first is acknowledged; ours wait";
 
 pub const IMPOSSIBLE: &[Impossible] = &[
     impossible("C11", "joint_union_quorum", "a joint configuration counts one majority of the union", JOINT),
     impossible(
         "C13",
         "campaign_with_unapplied_conf",
-        "a member campaigns that has not applied a change",
+        "a member campaigns with an unapplied membership change",
         SLOW_APPLY,
     ),
-    impossible("C15", "restore_drops_joint", "the joint half is lost on the way through a checkpoint", JOINT),
+    impossible("C15", "restore_drops_joint", "the joint half is lost when restoring a checkpoint", JOINT),
     impossible("C16", "auto_leave_repeats", "a joint configuration is left more than once", JOINT),
-    impossible("C18", "leader_removes_self_stays", "a leader that was removed keeps the lead", LISTENING),
+    impossible("C18", "leader_removes_self_stays", "a removed leader does not step down", LISTENING),
     impossible(
         "C37",
         "defrag_skips_index_hook",
@@ -45,7 +45,7 @@ pub const IMPOSSIBLE: &[Impossible] = &[
     impossible(
         "C41",
         "two_snapshots_quick",
-        "a second checkpoint arrives while the first is taken in",
+        "a second checkpoint arrives while the first is being installed",
         OVERLAP,
     ),
 ];

@@ -52,7 +52,7 @@ impl Figures {
 pub fn page(figures: &Figures, engine: &str) -> String {
     let mut page = format!(
         "# Seeded bugs\n\n\
-         Bugs that can be compiled into a member to test the simulator. Most of them are bugs that real systems had.\n\n\
+         Bugs that can be compiled into a member to test the simulator. Over a third come from other systems or papers.\n\n\
          ```sh\ncargo etcdsim-bugs run --seeds 1000 --seeded-bug ack_before_sync\n```\n\n\
          *Seeds* is the mean number of random seeds until a check fails, in the {engine} simulation. `cargo etcdsim-bugs bugs` \
          measures it and writes this page.\n\n\
@@ -66,7 +66,7 @@ pub fn page(figures: &Figures, engine: &str) -> String {
         }
     }
     if !figures.unaimed.is_empty() {
-        page += "\n## What triggered faults are worth\n\n\
+        page += "\n## Gain from triggered faults\n\n\
                  The same plans with triggered faults, and with as many faults at random times. Both are checked by consequences only.\n\n\
                  | bug | seeds, triggered | seeds, random times | gain |\n|---|---:|---:|---:|\n";
         for (name, without) in &figures.unaimed {
@@ -87,7 +87,7 @@ pub fn page(figures: &Figures, engine: &str) -> String {
 
 /// The part about `run --explore`. Runs differ in length, so CPU time is compared.
 fn explored(figures: &Figures) -> String {
-    let mut part = "\n## What more faults are worth\n\n\
+    let mut part = "\n## Gain from more faults\n\n\
          CPU seconds for one catch, by plain seeds and by `run --explore`, on the same machine.\n\n\
          | bug | runs, plain | runs, more faults | CPU s, plain | CPU s, more faults | gain |\n|---|---:|---:|---:|---:|---:|\n"
         .to_owned();

@@ -16,7 +16,7 @@ use crate::go::{format_time, quote};
 
 /// Lists who changed which key, and when
 ///
-/// The state before a change is that of `archive restore --revision` with the revision before it.
+/// To get the state before a change, pass the previous revision to `archive restore --revision`.
 #[derive(Args, Debug)]
 pub struct ChangesArgs {
     #[command(flatten)]
@@ -24,10 +24,10 @@ pub struct ChangesArgs {
     /// Only keys with this prefix
     #[arg(long, value_name = "KEY", default_value = "")]
     prefix: OsString,
-    /// From this time on: 2026-12-21T10:15:00Z, '2026-12-21 10:15', 10:15:30, '15m ago'; local unless it has a zone
+    /// Start time: 2026-12-21T10:15:00Z, '2026-12-21 10:15', 10:15:30, '15m ago'; local unless it has a zone
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     since: Option<u64>,
-    /// Up to this time
+    /// End time
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     until: Option<u64>,
     /// Only deletions

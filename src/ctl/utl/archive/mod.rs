@@ -19,8 +19,8 @@ use crate::ctl::print::Format;
 use crate::go::format_time;
 
 const AFTER_HELP: &str = "\
-An archive is s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or a folder. Credentials come from the cloud's \
-variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, or from the machine's role.
+An archive is s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or a directory. Credentials come from environment \
+variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, or from the instance role.
 
 Example:
   etcdutl archive changes s3://backups/prod --prefix /registry/ --deletes --since 02:30
@@ -68,7 +68,7 @@ struct Source {
     /// The cluster's ID, if the archive has several
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<ClusterId>,
-    /// Further authorities that the store's certificate is verified against
+    /// Additional CAs to verify the object store's certificate
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 }

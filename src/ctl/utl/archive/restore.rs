@@ -14,9 +14,9 @@ use crate::ctl::utl::FILES;
 use crate::data_dir::files;
 use crate::go::format_time;
 
-/// Saves the state of a moment as a snapshot file, for `snapshot restore`
+/// Saves a point-in-time state as a snapshot file, for `snapshot restore`
 ///
-/// Without --time, --revision or --entry, the state is the newest.
+/// Without --time, --revision or --entry, saves the latest state.
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
     #[command(flatten)]
@@ -30,13 +30,13 @@ pub struct RestoreArgs {
     /// The last state with this revision
     #[arg(long, value_name = "N", group = "moment")]
     revision: Option<i64>,
-    /// The state after this entry of the log
+    /// The state after this Raft log entry
     #[arg(long, value_name = "N", group = "moment")]
     entry: Option<u64>,
     /// The chain, if several have the revision or entry
     #[arg(long, value_name = "CHAIN")]
     chain: Option<ChainId>,
-    /// Begin with the full copy at this entry, not with the newest one before the moment
+    /// Start from the full copy at this entry, not the latest copy before the target
     #[arg(long, value_name = "ENTRY")]
     full_copy: Option<u64>,
 }

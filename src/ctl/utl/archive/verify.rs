@@ -9,9 +9,9 @@ use super::{Source, counted};
 use crate::cli::{Exit, write_out};
 use crate::data_dir::files;
 
-/// Reads every object and replays every entry: each full copy and the entries behind it must give the next one
+/// Reads every object and replays every entry: each full copy plus the entries after it must equal the next copy
 ///
-/// Exits with 1 if an object is missing, damaged or wrong. A gap between two chains is only reported.
+/// Exits with 1 if an object is missing, corrupt or wrong. A gap between two chains is only reported.
 #[derive(Args, Debug)]
 pub struct VerifyArgs {
     #[command(flatten)]

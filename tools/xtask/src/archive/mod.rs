@@ -20,21 +20,21 @@ pub use kills::random;
 use s3::S3;
 
 pub const HELP: &str = "\
-Needs Linux and Go, which builds the S3 server versitygw and a program with the storage layer of Kubernetes. All traffic \
+Needs Linux and Go, which builds the S3 server versitygw and a program with the Kubernetes storage layer. All traffic \
 stays on loopback.
 
 Examples:
-  cargo xtask archive --against /usr/bin/etcd     everything, in about a quarter of an hour
+  cargo xtask archive --against /usr/bin/etcd     everything, in about 15 minutes
   cargo xtask archive --only kills --minutes 1";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Three members under load lose their leader every 20 s, and the store fails one request in ten. Restores to 20 random
-    /// times must equal what the clients had been told
+    /// Three members under load lose their leader every 20 s, and S3 fails one request in ten. Restores to 20 random
+    /// times must match the responses that clients received
     Kills,
-    /// An informer of Kubernetes lives through a restore
+    /// A Kubernetes informer survives a restore
     Informer,
-    /// CPU time, latency and memory with a store that is healthy, slow or dead, and without an archive
+    /// CPU time, latency and memory with a healthy, slow or dead object store, and without an archive
     Cost,
 }
 
@@ -49,7 +49,7 @@ pub struct Options {
     /// A real etcd, which then serves the restored states
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
-    /// Test etcd and etcdutl of this folder instead of a release build
+    /// Test etcd and etcdutl from this directory instead of a release build
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
 }

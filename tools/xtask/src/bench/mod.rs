@@ -25,8 +25,8 @@ use groups::Bench;
 use table::{Group, Row, Table};
 
 pub const HELP: &str = "\
-Runs both servers on free loopback ports, puts one of them under load at a time, in turn, and prints medians. A ratio \
-below 1 means that this etcd needs less. Servers under load are compared by the CPU time that they need per request, which \
+Runs both servers on free loopback ports, puts each under load in turn, and prints medians. A ratio \
+below 1 means that this etcd needs less. Servers under load are compared by CPU time per request, which \
 depends less on the machine and its other work than throughput does. docs/operating/performance.md describes the method.
 
 Examples:
@@ -35,17 +35,17 @@ Examples:
   cargo xtask bench --against /usr/bin/etcd --only put,range     some rows; --list prints their names
   cargo xtask bench --instructions                               instructions per request in the simulator
 
-Exit code 1 if a row cannot be measured; a missed goal is no failure. Needs Linux.";
+Exit code 1 if a row cannot be measured; a missed goal is not a failure. Needs Linux.";
 
 #[derive(Args, Default)]
 pub struct Options {
-    /// The other etcd
+    /// The etcd to compare with
     #[arg(long, value_name = "ETCD", required_unless_present_any = ["list", "instructions"])]
     against: Option<PathBuf>,
     /// Use this etcd as ours instead of building one
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
-    /// Only rows whose names are these or begin with them
+    /// Only rows with these names or name prefixes
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
     /// Measurements of each row and server [default: 5, or 3 with --quick]
@@ -57,11 +57,11 @@ pub struct Options {
     /// Also write the results of all rounds to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Folder for the data of the servers, which is removed at the end [default: the target directory]
+    /// Directory for the servers' data, which is removed at the end [default: the target directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// A control group in which this user may create others with memory limits; without it, the rows `limit` and `full` are
-    /// left out
+    /// A cgroup in which this user may create child cgroups with memory limits; without it, the rows `limit` and `full` are
+    /// skipped
     #[arg(long, value_name = "DIR")]
     cgroup: Option<PathBuf>,
     /// Print the rows and their goals
@@ -70,7 +70,7 @@ pub struct Options {
     /// Only count the instructions of a simulated workload with valgrind, as CI does
     #[arg(long, conflicts_with = "against")]
     instructions: bool,
-    /// Save these counts for comparison: before a release
+    /// Save the counts as the baseline, before a release
     #[arg(long, requires = "instructions")]
     save: bool,
 }

@@ -35,7 +35,7 @@ const SEEDS_TO_FIND: u64 = 150;
 const RUN_SECONDS: u64 = 120;
 
 pub const HELP: &str = "\
-Builds the programs in tests/applications and runs them under `jepsen-like serve`. A correct program must end well and \
+Builds the programs in tests/applications and runs them under `jepsen-like serve`. A correct program must succeed \
 without a mistake with every seed. The mistake of its twin must be found within 150 seeds: as a mistake, or as a question \
 where the program's list says so.
 
@@ -62,7 +62,7 @@ pub struct Options {
     /// Only the programs of these names
     #[arg(long, value_delimiter = ',')]
     name: Vec<String>,
-    /// The sessions that run at the same time; they mostly wait
+    /// Number of parallel sessions; they are mostly idle
     #[arg(long, value_name = "N", default_value_t = JOBS, value_parser = clap::value_parser!(u64).range(1..))]
     jobs: u64,
     /// Use this etcd instead of building one

@@ -64,7 +64,7 @@ pub struct Options {
     /// Use a released etcd, downloaded by `cargo jepsen-like fetch-etcd`; unimplemented calls are failures
     #[arg(long, value_name = "VERSION")]
     real: Option<String>,
-    /// Require a client certificate of every client; `openssl` makes the certificates
+    /// Require client certificates, which `openssl` generates
     #[arg(long)]
     tls: bool,
     /// Skip languages whose tools or packages are not available, instead of failing

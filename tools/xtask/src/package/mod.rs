@@ -30,34 +30,34 @@ use symbols::Splitter;
 pub const HELP: &str = "\
 Builds etcd, etcdctl, etcdutl and jepsen-like, linked statically, and writes:
 
-  detcd-vVERSION-linux-ARCH.tar.gz   the programs and their documents, laid out as etcd's releases
+  detcd-vVERSION-linux-ARCH.tar.gz   the binaries and documentation, laid out as etcd's releases
   detcd-vVERSION-image-ARCH.tar      an OCI image, for `docker load`, `podman load` and `skopeo copy oci-archive:…`
   detcd_VERSION_ARCH.deb             a Debian package with a systemd service; replaces etcd-server and etcd-client
   detcd-vVERSION-chart.tgz           a Helm chart
-  detcd-VERSION-py3-none-TAG.whl     a wheel with the programs and a plugin for pytest, for `pip install`
-  detcd-VERSION-npm-ARCH.tgz         the programs, for `npm install`
+  detcd-VERSION-py3-none-TAG.whl     a wheel with the binaries and a pytest plugin, for `pip install`
+  detcd-VERSION-npm-ARCH.tgz         the binaries, for `npm install`
   detcd-vVERSION-linux-ARCH-debug.tar.gz, detcd-dbgsym_VERSION_ARCH.deb
-                                     the symbols of the programs, for debuggers, backtraces and profiles
+                                     debug symbols, for debuggers, backtraces and profiles
   detcd-vVERSION-ARCH.profdata       the profile that etcd was built with
   SHA256SUMS                         for `sha256sum --check`
 
-The target musl needs its standard library (`rustup target add x86_64-unknown-linux-musl`) and a C compiler (Debian: \
-musl-tools). x86_64-unknown-linux-gnu needs neither; its static programs look up names in /etc/hosts and DNS only.
+The musl target needs its standard library (`rustup target add x86_64-unknown-linux-musl`) and a C compiler (Debian: \
+musl-tools). x86_64-unknown-linux-gnu needs neither; its static binaries resolve names in /etc/hosts and DNS only.
 
-etcd is built as by `cargo xtask pgo etcd`, if llvm-tools are installed and this machine runs programs of the target. The \
-recorded profile differs each time: to get the same files again, give that of the first time with --profile FILE, or --no-pgo.
+etcd is built as by `cargo xtask pgo etcd`, if llvm-tools are installed and this machine runs the target's binaries. The \
+recorded profile differs each time: for a reproducible build, pass the first build's profile with --profile FILE, or --no-pgo.
 
-SOURCE_DATE_EPOCH replaces the commit's time, which all files get.";
+SOURCE_DATE_EPOCH overrides the commit time as every file's mtime.";
 
 #[derive(Args)]
 pub struct Options {
-    /// The platform of the programs [default: this processor with musl, or else with glibc]
+    /// The target triple [default: this architecture with musl, or else with glibc]
     #[arg(long, value_name = "TRIPLE")]
     target: Option<String>,
-    /// Where the files go
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = "target/package")]
     out: PathBuf,
-    /// Take the programs from this folder instead of building them
+    /// Take the binaries from this directory instead of building them
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
     /// Fail if no profile can be recorded for etcd

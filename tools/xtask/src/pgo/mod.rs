@@ -16,15 +16,15 @@ use crate::cargo::{cargo_command, target_dir};
 use detcd_test_cluster::Process;
 
 pub const HELP: &str = "\
-Builds the program with counters, records a profile of typical work, and builds the program again with it. That takes two \
+Builds an instrumented binary, profiles a typical workload, and rebuilds the binary with that profile. That takes two \
 builds and a few minutes. The behaviour stays the same.
 
-The work:
+Workloads:
   etcd      the requests of `cargo xtask bench` on free loopback ports, a compaction, a start with data, three members
   etcdsim   a few hundred seeds of all profiles
 
 Written to target/pgo:
-  etcd, etcdsim   the programs
+  etcd, etcdsim   the binaries
   *.profdata      their profiles, for --profile
 
 Examples:

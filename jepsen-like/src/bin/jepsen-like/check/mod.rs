@@ -23,56 +23,56 @@ use crate::exit_code;
 use crate::histories::{self, Loaded};
 use crate::util::at_path;
 
-/// Checks whether recorded histories are possible
+/// Checks whether recorded histories are legal
 #[derive(Args)]
 #[command(after_help = "\
 A history is what clients did and saw. It is legal if one order of all
-operations explains every answer and lets none take effect before it was called
-or after it was answered.
+operations explains every response, with each operation taking effect between
+its invocation and its response.
 
-What is read, found out by content, whatever a file is called:
+Input formats, detected by content regardless of the file name:
   Jepsen's EDN    {:process 0, :type :ok, :f :read, :value 5}
   elle-cli's JSON {\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":5}
   Jepsen's log    INFO  [jepsen worker 0] jepsen.util: 0 :ok :read 5
   history.txt     0 :ok :read 5
   etcd's calls    as this program's library writes them, a JSON object per line
-  reports of etcd's robustness tests: folders with client-*/operations.json,
+  reports of etcd's robustness tests: directories with client-*/operations.json,
                   with the watches and the members' logs beside them
 
 Examples:
-  jepsen-like check store/latest                 what a run of Jepsen leaves
-  jepsen-like check --timeout 60 runs/           all histories below a folder
-  jepsen-like check --html page.html h.edn       drawn, with what explains it
+  jepsen-like check store/latest                 the output of a Jepsen run
+  jepsen-like check --timeout 60 runs/           histories under a directory
+  jepsen-like check --html page.html h.edn       visualized and explained
   jepsen-like check --expect verdicts.txt runs/  a table: their verdicts, ours
 
-It ends with 0 if all are legal, with 1 if one is not, with 2 if there is no
-verdict on one and none is illegal.")]
+Exit codes: 0 all histories are legal, 1 a history is illegal, 2 a history has
+no verdict and none is illegal.")]
 pub struct CheckArgs {
-    /// Histories, or folders with histories
+    /// Histories, or directories of histories
     #[arg(required = true, value_name = "FILE|DIR")]
     paths: Vec<PathBuf>,
-    /// The kind of object that the history is about, if the names of its operations do not tell: register, strings,
+    /// The history's data type, if it cannot be inferred from the operation names: register, strings,
     /// mutex, counter, set, bank, registers, transactions, watches
     #[arg(long = "as", value_name = "SUBJECT", value_parser = subject)]
     subject: Option<Subject>,
     /// The consistency model for transactions: read-committed, serializable, strict-serializable
     #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = level)]
     consistency: Level,
-    /// Write a page that draws each history
+    /// Visualize each history as HTML
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Time limit for one history, in seconds
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<f64>,
-    /// The number of independent parts of a history (mostly keys) to check at the same time [default: the number of
-    /// processors]
+    /// The number of independent parts of a history (mostly keys) to check in parallel [default: the number of
+    /// CPUs]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Memory for the states that a search has seen, in MiB; less memory makes it slower
+    /// Memory for the search's visited states, in MiB; less memory makes it slower
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     memory: usize,
-    /// Compare with the verdicts in this file: lines of `legal` or `illegal` and the end of a path, in which * matches
-    /// any text
+    /// Compare with the verdicts in this file: lines of `legal` or `illegal` and a path suffix, in which * matches
+    /// any string
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
     /// Print verdicts only

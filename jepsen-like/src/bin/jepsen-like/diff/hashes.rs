@@ -24,10 +24,10 @@ const KEPT: i64 = 20;
 /// Makes the same calls to two servers and compares their HashKV, before and after a compaction
 #[derive(Args)]
 pub struct HashesArgs {
-    /// The server under test: a program
+    /// The server under test: a binary
     #[arg(long, value_name = "SERVER")]
     a: String,
-    /// The server to compare with: a program, or 3.5.1 or 3.4.23 to fetch a real etcd
+    /// The server to compare with: a binary, or 3.5.1 or 3.4.23 to fetch a real etcd
     #[arg(long, value_name = "SERVER", default_value = "3.5.1")]
     b: String,
     /// The seed of the first round's calls; each round uses the next seed
@@ -41,7 +41,7 @@ pub struct HashesArgs {
     calls: u64,
     #[command(flatten)]
     tls: TlsArgs,
-    /// The folder for the servers' data
+    /// The directory for the servers' data
     #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
     dir: PathBuf,
 }

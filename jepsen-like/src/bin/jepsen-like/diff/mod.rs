@@ -39,11 +39,11 @@ use crate::rng::Rng;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Makes the same calls to two servers and compares every answer
+/// Makes the same calls to two servers and compares every response
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DiffArgs {
-    /// The server under test: a program, or http://HOST:PORT or https://HOST:PORT of a fresh server
+    /// The server under test: a binary, or http://HOST:PORT or https://HOST:PORT of a fresh server
     #[arg(long, value_name = "SERVER")]
     a: String,
     /// The server to compare with: as for --a, or 3.5.1 or 3.4.23 to fetch a real etcd
@@ -52,10 +52,10 @@ pub struct DiffArgs {
     /// The seed of the first round's workload; each round uses the next seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The number of calls in all; the last round runs to its end
+    /// The total number of calls; the last round runs to completion
     #[arg(long, default_value_t = 20_000)]
     calls: u64,
-    /// The number of calls in one round, which starts with empty servers; servers that run already take one round only
+    /// The number of calls in one round, which starts with empty servers; already running servers get one round only
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
     round: u64,
     /// Only these parts of the API
@@ -67,7 +67,7 @@ pub struct DiffArgs {
     /// Stop after this many kinds of differences
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     max_differences: usize,
-    /// The number of rounds that run at the same time; it does not change what a round does
+    /// The number of parallel rounds; it does not change what a round does
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
     jobs: u64,
     /// Seconds to spend on shrinking the steps that lead to a difference; 0 turns shrinking off
@@ -75,7 +75,7 @@ pub struct DiffArgs {
     shrink: u64,
     #[command(flatten)]
     tls: TlsArgs,
-    /// The folder for the servers' data
+    /// The directory for the servers' data
     #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
     dir: PathBuf,
     /// Keep the servers' data and logs
@@ -91,9 +91,9 @@ Examples:
   cargo jepsen-like diff --a target/release/etcd --gateway         some calls as JSON over HTTP
   cargo jepsen-like diff --a target/release/etcd --seed 17 --calls 2000
                                                                    repeat one round
-  cargo jepsen-like diff --a target/release/etcd --tls             with certificates on both sides
+  cargo jepsen-like diff --a target/release/etcd --tls             with mutual TLS
   cargo jepsen-like diff --a http://127.0.0.1:2379 --b http://127.0.0.1:12379 --calls 500
-                                                                   two fresh servers that run already
+                                                                   two fresh servers, already running
 
 Exit codes: 0 no difference, 1 a difference, 2 no result.";
 

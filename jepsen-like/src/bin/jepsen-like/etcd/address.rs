@@ -20,10 +20,10 @@ use tonic::codegen::{BoxFuture, Service};
 
 use crate::util::at_path;
 
-/// The files for TLS servers that are already running, as etcdctl has them.
+/// TLS files for servers that are already running, as in etcdctl.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClientFiles {
-    /// The certificate authorities of servers at https://
+    /// The CA bundle for servers at https://
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
     /// The client certificate for servers at https://

@@ -37,7 +37,7 @@ pub enum Target {
 /// How to connect to the servers
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsArgs {
-    /// Start the servers with mutual TLS, with certificates that are made for the run
+    /// Start the servers with mutual TLS, with certificates generated for the run
     #[arg(long)]
     pub tls: bool,
     #[command(flatten)]

@@ -37,7 +37,7 @@ use crate::util::{at_path, fault_list};
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub struct RunArgs {
-    /// The etcd to run: a program, or 3.5.1 or 3.4.23 to fetch a real one
+    /// The etcd to run: a binary, or 3.5.1 or 3.4.23 to fetch that release
     #[arg(long, value_name = "PROGRAM|VERSION")]
     etcd: String,
     #[arg(long, default_value_t = 3, value_parser = members)]
@@ -55,16 +55,16 @@ pub struct RunArgs {
     /// or none
     #[arg(long, value_name = "KINDS", default_value = "all", value_parser = nemeses)]
     nemesis: Nemeses,
-    /// Requests per second, of all clients together
+    /// Requests per second, across all clients
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=5_000))]
     rate: u64,
-    /// Start the members with mutual TLS for clients and peers, with certificates that are made for the run
+    /// Start the members with mutual TLS for clients and peers, with certificates generated for the run
     #[arg(long)]
     tls: bool,
     /// Put one `etcd grpc-proxy` between the clients and the members
     #[arg(long, conflicts_with = "tls")]
     proxy: bool,
-    /// The folder for history, logs, plan and report; it must be empty [default: runs/seed-SEED]
+    /// The directory for history, logs, plan and report; it must be empty [default: runs/seed-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Keep the members' data even if no violation was found
@@ -79,13 +79,13 @@ pub struct RunArgs {
 const HELP: &str = "\
 The members are processes on this machine. Each of their ports is behind a proxy, so partitions and bad links need no
 privileges. Clients send a few hundred requests per second while members are killed, paused, disconnected and so on, one fault
-at a time. When all faults have ended, these rules are checked:
-  - answers: one order of all requests explains every answer
+at a time. When all faults have healed, these rules are checked:
+  - answers: one order of all requests explains every response
   - watches: every watcher received each event once and in order
-  - leases: none expired early, and all expired in the end
+  - leases: none expired early, and all expired eventually
   - locks: no client wrote without holding the lock
   - lists and sets: as in Jepsen's tests
-  - members: each answers, and all hold the same data
+  - members: each responds, and all hold the same data
 
 Examples:
   jepsen-like run --etcd target/release/etcd
@@ -93,7 +93,7 @@ Examples:
   jepsen-like run --etcd target/release/etcd --tls
   jepsen-like run --etcd target/release/etcd --nemesis kill,partition --workload register,lock --seed 17
 
-Files in the folder:
+Output files:
   report.html            verdicts, latencies and faults, for a browser
   history.jsonl          all requests; `jepsen-like check` checks it again
   lists.edn, sets/       the histories of lists and sets

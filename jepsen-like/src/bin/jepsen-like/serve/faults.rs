@@ -13,13 +13,13 @@ use crate::rng::Rng;
 pub enum Fault {
     /// The leader changes
     Leader,
-    /// A write is applied, and its answer lost
+    /// A write is applied, and its response lost
     LostAnswer,
     /// A compaction cancels a watch
     Compaction,
-    /// A lease ends while its holder waits
+    /// A lease expires while its holder waits
     Lease,
-    /// A member answers slowly
+    /// A member responds slowly
     Slow,
     /// "etcdserver: too many requests"
     Busy,

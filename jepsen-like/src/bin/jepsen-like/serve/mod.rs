@@ -32,21 +32,21 @@ use crate::etcd::{Target, TlsArgs};
 use crate::util::{at_path, fault_list};
 use crate::{interrupt, run};
 
-/// Serves a real cluster that fails, and says what your application did wrong
+/// Serves a real cluster with faults, and reports your application's mistakes
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub struct ServeArgs {
     /// The seed for the faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the command with so many seeds from 0, or with those from A up to B without it, and reduce the first failure
+    /// Run the command with N seeds from 0, or with seeds A to B (exclusive), and reduce the first failure
     #[arg(long, value_name = "N|A..B", value_parser = seeds::parse, requires = "command")]
     #[arg(conflicts_with_all = ["seed", "only_faults", "listen"])]
     seeds: Option<Range<u64>>,
-    /// The seeds that run at the same time; 1 for a command that cannot run twice at once [default: two for each core]
+    /// Number of parallel runs; 1 for a command that cannot run concurrently [default: two per core]
     #[arg(long, value_name = "N", requires = "seeds")]
     jobs: Option<NonZero<usize>>,
-    /// Run the other seeds after a failure
+    /// Run the remaining seeds after a failure
     #[arg(long, requires = "seeds")]
     keep_going: bool,
     /// Do not look for the fewest faults that a failure needs
@@ -60,7 +60,7 @@ pub struct ServeArgs {
     deny: Vec<Selector>,
     #[arg(long, default_value_t = 3, value_parser = run::members)]
     members: usize,
-    /// The etcd to run: a program, or 3.5.1 or 3.4.23 to fetch a real one [default: the etcd beside this program, or the one
+    /// The etcd to run: a binary, or 3.5.1 or 3.4.23 to fetch that release [default: the etcd beside this binary, or else
     /// in PATH]
     #[arg(long, value_name = "PROGRAM|VERSION")]
     etcd: Option<String>,
@@ -70,16 +70,16 @@ pub struct ServeArgs {
     /// Only these of the seed's faults, as a reduced failure names them; or none
     #[arg(long, value_name = "IDS", value_parser = ids, requires = "seed")]
     only_faults: Option<Ids>,
-    /// End the command after so many seconds
+    /// Stop the command after this many seconds
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// The address of the first member; the others have the next ports [default: free ports of 127.0.0.1]
+    /// The address of the first member; other members use the next ports [default: free ports of 127.0.0.1]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// End as after Ctrl-C when the process that has started this one is gone
+    /// Exit as on Ctrl-C when the parent process exits
     #[arg(long)]
     end_with_parent: bool,
-    /// The folder for the report, the record and the members' logs; it may hold those of an earlier session [default: runs/seed-SEED]
+    /// The directory for the report, the record and the members' logs; may hold an earlier session's files [default: runs/seed-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// The command to run, with its arguments; without one, the members serve until Ctrl-C
@@ -91,8 +91,8 @@ const HELP: &str = "\
 The command finds the members in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS, as http://127.0.0.1:PORT,..., and the seed in
 JEPSEN_LIKE_SEED.
 
-Each fault follows the application's requests: which one meets it depends on the seed, the method and key, and how many such
-requests came before. The same seed and the same requests meet the same faults.
+The application's requests trigger the faults, depending on the seed, the method and key, and how many such
+requests came before. The same seed and the same requests trigger the same faults.
 
 Examples:
   jepsen-like serve --seeds 20 -- go test ./...
@@ -100,12 +100,12 @@ Examples:
   jepsen-like serve --etcd /usr/bin/etcd --faults lost-answer,reset -- npm test
   jepsen-like serve
 
-Files in the folder:
+Output files:
   report.html            mistakes, questions, faults and requests, for a browser
   junit.xml              the rules as test cases
-  findings.json          the mistakes and questions, for programs
+  findings.json          the mistakes and questions, for tools
   record.txt, m1.log ... all requests and faults, and the members' logs
-  summary.json           with --seeds, the outcome of each
+  summary.json           with --seeds, each seed's outcome
 
 Exit codes: 0 no mistake, 1 a mistake was found, 2 nothing could run or be judged, 3 no mistake was found but the command
 failed. A question alone does not fail.";

@@ -29,19 +29,19 @@ pub enum Nemesis {
     Kill,
     /// SIGSTOP and SIGCONT
     Pause,
-    /// A clean stop and a new start
+    /// A graceful restart
     Restart,
     /// Partitions: halves, an isolated leader, a ring, one direction only
     Partition,
-    /// Slow and lossy links between members; broken connections of clients
+    /// Slow and lossy links between members; broken client connections
     Links,
-    /// Wrong wall clocks; needs libfaketime
+    /// Wall-clock skew; needs libfaketime
     Clock,
-    /// No space left for one member; needs the right to mount a file system
+    /// No space left for one member; needs permission to mount a file system
     DiskFull,
-    /// Flipped and missing bytes in the log of one member
+    /// Flipped and missing bytes in the WAL of one member
     Damage,
-    /// Replacement of a member by an empty one
+    /// A member is replaced by an empty member
     Member,
     /// Leadership transfer
     Leader,

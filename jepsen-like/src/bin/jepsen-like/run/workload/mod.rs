@@ -26,7 +26,7 @@ pub enum Workload {
     Append,
     /// Sets with additions and reads of the whole set
     Set,
-    /// Watches on a part of the keys that move between members
+    /// Watches on a subset of the keys, moving between members
     Watch,
     /// Leases that are renewed, revoked and left to expire
     Lease,
