@@ -19,7 +19,7 @@ pub use runtime::Tokio;
 use detcd_core::Config;
 use detcd_driver::{Authentication, Fault, Node};
 
-/// Starts a member on threads of its own; see [`detcd_driver::start_with`].
+/// Starts a member on dedicated threads; see [`detcd_driver::start_with`].
 pub fn start(
     runtime: Tokio,
     config: Config,
@@ -28,7 +28,7 @@ pub fn start(
     Box::pin(detcd_driver::start_with(runtime, config, authentication))
 }
 
-/// Serves the other members; see [`peer::serve`].
+/// Serves the peer port; see [`peer::serve`].
 pub fn serve_peers(
     listener: impl Into<transport::socket::Listener>,
     security: transport::tls::Security,
@@ -39,7 +39,7 @@ pub fn serve_peers(
     start_serving_peers(listener.into(), security, opening, threads, stopping)
 }
 
-/// Has no type parameter, so that this crate compiles the code behind the box.
+/// The non-generic part of `serve_peers`, so that the boxed future is compiled in this crate and not in the caller's.
 fn start_serving_peers(
     listener: transport::socket::Listener,
     security: transport::tls::Security,

@@ -8,7 +8,7 @@ use std::{
 
 pub const PRIVATE: u32 = 0o700;
 
-/// The folders of a member in the order of etcd's checks, each with etcd's error text.
+/// A member's directories in the order in which etcd checks them, each with etcd's error message.
 const FOLDERS: [(&str, &str); 4] = [
     ("", "cannot access data directory"),
     ("member", "cannot access member directory"),
@@ -16,7 +16,7 @@ const FOLDERS: [(&str, &str); 4] = [
     ("member/wal", "cannot write to WAL directory"),
 ];
 
-/// Warns of folders that other users can read. Fails for a folder that this process cannot write to.
+/// Warns about directories whose mode is not 0700. Fails if this process cannot write to a directory.
 pub fn check(root: &Path) -> io::Result<()> {
     for (name, trouble) in FOLDERS {
         let folder = if name.is_empty() { root.to_path_buf() } else { root.join(name) };
@@ -41,7 +41,7 @@ fn touch(folder: &Path) -> io::Result<()> {
     let path = folder.join(".touch");
     let made = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
     match made.and_then(|_| fs::remove_file(&path)) {
-        // Another starting process removed it first.
+        // Another starting process removed the probe file first.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         // A member with a full disk starts anyway and waits for space.
         Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
@@ -51,7 +51,7 @@ fn touch(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Formats a folder's mode as Go does: `dgrwxrwxr-x`.
+/// Formats a directory's mode as Go does: `dgrwxrwxr-x`.
 fn shown(mode: u32) -> String {
     let special = [(0o4000, 'u'), (0o2000, 'g'), (0o1000, 't')];
     let special = special.into_iter().filter(|(bit, _)| mode & bit != 0).map(|(_, letter)| letter);

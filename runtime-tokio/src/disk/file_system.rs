@@ -1,4 +1,4 @@
-//! The machine's file system, for start-up and the offline tools.
+//! The real `FileSystem`, used by start-up and the offline tools.
 use super::{access::PRIVATE, lock, map};
 use bytes::Bytes;
 use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};

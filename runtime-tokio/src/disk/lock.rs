@@ -1,7 +1,7 @@
 //! Locks that keep a second process, detcd or etcd, out of a data directory.
 //!
-//! etcd locks its backend file with `flock` and its log segments with locks of open file descriptions. The two kinds do
-//! not conflict with each other, so each file takes the kind that etcd takes.
+//! etcd locks its backend file with `flock` and its WAL segments with open file description (OFD) locks. The two kinds
+//! do not conflict with each other, so each file must be locked the way etcd locks it.
 use super::with_path;
 use std::{
     fs::{File, OpenOptions, TryLockError},
@@ -14,14 +14,15 @@ const BACKEND: &str = "member/snap/db";
 /// The locks of one data directory, released on drop.
 #[derive(Debug)]
 pub struct Locks {
-    /// detcd locks the directory itself. Some network file systems cannot; there the segments' locks remain.
+    /// The `flock` on the data directory itself. `None` on network file systems that lack it; the WAL segment locks
+    /// still apply there.
     _folder: Option<File>,
-    /// etcd locks this file while it runs.
+    /// The `flock` on `member/snap/db`, which a running etcd also holds.
     backend: Option<File>,
 }
 
 impl Locks {
-    /// Errors: `WouldBlock` if another process has the directory.
+    /// Errors: `WouldBlock` if another process has locked the data directory.
     pub fn take(root: &Path) -> io::Result<Locks> {
         let folder = File::open(root).map_err(with_path(root))?;
         let folder = flock(folder, root)?;
@@ -39,20 +40,21 @@ impl Locks {
     }
 }
 
-/// Ends a `flock`. Closing the file would not, while a child between fork and exec has a copy of the descriptor.
+/// Releases a `flock` explicitly. Closing the file is not enough while a child between fork and exec has a copy of the
+/// descriptor.
 pub fn release(file: &File) {
-    // If the file system cannot lock, there is nothing to end.
+    // If the file system does not support locks, there is nothing to release.
     file.unlock().ok();
 }
 
-/// Locks a log segment until the file is closed.
+/// Locks a WAL segment until the returned file is closed.
 ///
 /// Errors: `WouldBlock` if another process holds the lock.
 pub fn segment(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(path).map_err(with_path(path))?;
     match detcd_platform::try_ofd_lock(&file) {
         Ok(()) => Ok(file),
-        // etcd falls back to `flock` as well where the system lacks these locks.
+        // Like etcd, fall back to `flock` where OFD locks are unsupported.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             let again = file.try_clone().map_err(with_path(path))?;
             flock(again, path)?;

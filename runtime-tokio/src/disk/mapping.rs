@@ -1,8 +1,7 @@
-//! Files that are mapped into memory.
+//! Read-only mmap of files, with SIGBUS handling.
 //!
-//! A page that cannot be read, because the disk fails or the file was truncated, raises SIGBUS. The thread that needs
-//! the page never continues, so it neither answers nor writes anything wrong; another thread logs the file's name and
-//! ends the process.
+//! Reading a page raises SIGBUS if the disk fails or the file was truncated. The faulting thread never resumes, so it
+//! cannot return or write bad data. Another thread logs the file's name and exits the process.
 #![expect(unsafe_code, reason = "mapped memory and signal handlers have no safe interface")]
 use crate::process::log::fatal;
 use bytes::Bytes;
@@ -23,14 +22,15 @@ use std::{
     thread,
 };
 
-/// Maximum number of mappings. A reader of an old state can keep some, and a start has one for each segment of the log.
-/// Without a free slot, values stay where they are.
+/// Maximum number of mmapped files. Readers of old views keep mappings alive, and start-up maps every WAL segment. When
+/// all slots are in use, values are not relocated.
 const FILES_MAX: usize = 1024;
-/// Time for logging a fault, in seconds. The stopped thread may hold a lock that logging needs.
+/// Seconds to wait for a SIGBUS to be logged before exiting anyway. The faulting thread may hold a lock that logging
+/// needs.
 const LOG_TIMEOUT: u32 = 10;
 
-/// The addresses of a mapped file; `end` is 0 for none. The signal handler reads them without a lock, so
-/// `start` is stored before `end`, and read after it.
+/// The address range of an mmapped file; `end` is 0 in a free slot. The signal handler reads slots without a lock, so
+/// `start` is stored before `end`, and loaded after it.
 struct Slot {
     start: AtomicUsize,
     end: AtomicUsize,
@@ -38,14 +38,14 @@ struct Slot {
 
 static SLOTS: [Slot; FILES_MAX] =
     [const { Slot { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } }; FILES_MAX];
-/// The name of the file in each slot. Its lock is held while slots change.
+/// The path of the file in each of `SLOTS`. This mutex also serializes the allocation of slots.
 static PATHS: Mutex<[Option<PathBuf>; FILES_MAX]> = Mutex::new([const { None }; FILES_MAX]);
 static HANDLER: OnceLock<Handler> = OnceLock::new();
 
 struct Handler {
-    /// The handler from before this one. It gets the signals that no mapped file has caused.
+    /// The previously installed SIGBUS handler. Faults outside the mmapped files are forwarded to it.
     previous: libc::sigaction,
-    /// The signal handler writes the number of the unreadable slot to this pipe.
+    /// The signal handler writes the index of the faulting slot to this pipe.
     faults: PipeWriter,
 }
 
@@ -55,25 +55,26 @@ struct Mapping {
     len: usize,
 }
 
-// SAFETY: all threads may read the memory, and none writes to it.
+// SAFETY: the mapping is read-only, so any thread may access it.
 unsafe impl Send for Mapping {}
 
 impl AsRef<[u8]> for Mapping {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the address and the length are those of a mapping that ends on drop, and the file does not change.
+        // SAFETY: `address` and `len` describe a mapping that lives until drop, and the file does not change.
         unsafe { slice::from_raw_parts(self.address, self.len) }
     }
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // The slot is cleared first: other memory can get the addresses as soon as they are free.
+        // Clear the slot first: the kernel can reuse the address range as soon as it is unmapped.
         SLOTS[self.slot].end.store(0, Ordering::Release);
         paths()[self.slot] = None;
         let (address, len) = (self.address.expose_provenance(), self.len);
         // SAFETY: no reference to the memory is left.
         let unmap = move || unsafe { libc::munmap(ptr::with_exposed_provenance_mut(address), len) };
-        // That takes long for a large file, and longer if it frees the space of a removed one. The caller may be the core.
+        // `munmap` is slow for a large file, especially if it frees an unlinked file's blocks, and the caller may be
+        // the consensus thread.
         if thread::Builder::new().name("unmap".to_string()).spawn(unmap).is_err() {
             unmap();
         }
@@ -84,9 +85,9 @@ fn paths() -> MutexGuard<'static, [Option<PathBuf>; FILES_MAX]> {
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Takes the pages of all mapped files out of the resident set. They stay in the page cache.
+/// Evicts the pages of all mmapped files from the resident set. They stay in the page cache.
 pub fn release_mapped_pages() {
-    // A mapping takes this lock between clearing its slot and unmapping.
+    // Holding this lock keeps the ranges mapped: `Mapping::drop` takes it between clearing its slot and unmapping.
     let _paths = paths();
     for slot in &SLOTS {
         let end = slot.end.load(Ordering::Acquire);
@@ -100,14 +101,14 @@ pub fn release_mapped_pages() {
     }
 }
 
-/// Maps a whole file, which must not change any more.
+/// Maps a whole file, which must not change afterwards.
 ///
-/// Errors: `Unsupported` for a file that is better read into memory; errors of the system.
+/// Errors: `Unsupported` if the caller should read the file into memory instead; OS errors.
 pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
     map_with(file, path, libc::MADV_NORMAL)
 }
 
-/// Like [`map`], with this advice on the order of reads.
+/// Like [`map`], with an `madvise` hint for the access pattern.
 pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported)?;
     if detcd_platform::is_on_network_file_system(file)? {
@@ -119,13 +120,13 @@ pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     let mut paths = paths();
     let slot = paths.iter().position(Option::is_none).ok_or(io::ErrorKind::Unsupported)?;
     handle_faults()?;
-    // SAFETY: the system chooses the addresses, so no other memory is affected.
+    // SAFETY: the kernel chooses the address, so no other memory is affected.
     let address =
         unsafe { libc::mmap(ptr::null_mut(), len, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0) };
     if address == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the addresses are mapped, and this advice changes no content. The mapping works without it, too.
+    // SAFETY: the range is mapped, and the advice changes no content. It is only a hint, so errors are ignored.
     unsafe { libc::madvise(address, len, advice) };
     paths[slot] = Some(path.to_path_buf());
     SLOTS[slot].start.store(address.addr(), Ordering::Release);
@@ -137,19 +138,19 @@ pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
 /// Whether all pages of these bytes are in the page cache, by `mincore(2)`. False if that fails.
 pub fn is_resident(mapped: &[u8]) -> bool {
     const PAGES: usize = 64;
-    // SAFETY: the call has no preconditions.
+    // SAFETY: `sysconf` has no preconditions.
     let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("pages have a size");
     let end = mapped.as_ptr_range().end.addr();
     (mapped.as_ptr().addr() / page * page..end).step_by(PAGES * page).all(|start| {
         let (len, mut states) = ((end - start).min(PAGES * page), [1u8; PAGES]);
-        // SAFETY: the call reads no memory, and writes one byte for each of at most `PAGES` pages.
+        // SAFETY: `mincore` reads no memory, and writes one byte for each of at most `PAGES_PER_CALL` pages.
         let failed =
             unsafe { libc::mincore(ptr::without_provenance_mut(start), len, states.as_mut_ptr().cast()) };
         failed == 0 && states.iter().all(|state| state & 1 == 1)
     })
 }
 
-/// Whether this thread has waited for the disk in a page fault since its previous call. Outside Linux, any thread counts.
+/// Whether this thread has had a major page fault since its previous call. Outside Linux, the count is process-wide.
 pub fn had_major_fault() -> bool {
     thread_local! {
         static FAULTS: Cell<u64> = const { Cell::new(0) };
@@ -158,14 +159,14 @@ pub fn had_major_fault() -> bool {
     FAULTS.replace(faults) != faults
 }
 
-/// Notes that a file has a new name.
+/// Updates the path of a renamed file's mappings, so that a SIGBUS report names the right file.
 pub fn renamed(from: &Path, to: &Path) {
     for path in paths().iter_mut().flatten().filter(|path| *path == from) {
         *path = to.to_path_buf();
     }
 }
 
-/// Installs the signal handler and starts the thread that reports faults. Called with the lock of `PATHS`.
+/// Installs the SIGBUS handler and starts the reporting thread, once. The caller must hold the `PATHS` lock.
 fn handle_faults() -> io::Result<()> {
     if HANDLER.get().is_some() {
         return Ok(());
@@ -177,7 +178,8 @@ fn handle_faults() -> io::Result<()> {
     let [mut action, mut previous]: [libc::sigaction; 2] = unsafe { MaybeUninit::zeroed().assume_init() };
     action.sa_sigaction = handler as libc::sighandler_t;
     action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
-    // SAFETY: the structures are valid during the calls. The handler needs the previous one, so that is read before.
+    // SAFETY: the structures are valid during the calls. The previous handler is saved first, because `on_bus_error`
+    // needs it.
     unsafe {
         if libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut previous) == -1 {
             return Err(io::Error::last_os_error());
@@ -198,33 +200,33 @@ fn report(mut faults: PipeReader) {
     }
 }
 
-/// Runs on the thread that read the memory, between any two instructions, so it must neither allocate nor lock.
+/// The SIGBUS handler. It runs on the faulting thread and must be async-signal-safe: no allocation, no locks.
 extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     let Some(handler) = HANDLER.get() else { return };
-    // SAFETY: the kernel passes a valid structure.
+    // SAFETY: the kernel passes a valid `siginfo_t`.
     let address = unsafe { (*info).si_addr() }.addr();
     let contains = |slot: &Slot| {
         let end = slot.end.load(Ordering::Acquire);
         (slot.start.load(Ordering::Acquire)..end).contains(&address)
     };
     let Some(slot) = SLOTS.iter().position(contains) else {
-        // SAFETY: the arguments are the kernel's.
+        // SAFETY: the arguments come unchanged from the kernel.
         return unsafe { forward(&handler.previous, signal, info, context) };
     };
     let slot = slot as u16;
-    // SAFETY: signal handlers may call these functions, and the pipe is never closed.
+    // SAFETY: these functions are async-signal-safe, and the pipe is never closed.
     unsafe {
         libc::write(handler.faults.as_raw_fd(), (&raw const slot).cast(), size_of::<u16>());
         let mut left = LOG_TIMEOUT;
         while left > 0 {
-            // Another signal can end the sleep early.
+            // Another signal can interrupt the sleep.
             left = libc::sleep(left);
         }
         libc::_exit(1);
     }
 }
 
-/// Handles a signal as if this module did not exist.
+/// Forwards a signal to the previously installed handler.
 unsafe fn forward(
     previous: &libc::sigaction,
     signal: c_int,
@@ -232,19 +234,19 @@ unsafe fn forward(
     context: *mut c_void,
 ) {
     match previous.sa_sigaction {
-        // The instruction runs again, and then the signal ends the process.
-        // SAFETY: the structure is valid, and signal handlers may call this function.
+        // Restore the previous disposition: the faulting instruction runs again, and the signal kills the process.
+        // SAFETY: `previous` is valid, and `sigaction` is async-signal-safe.
         libc::SIG_DFL | libc::SIG_IGN => unsafe {
             libc::sigaction(signal, previous, ptr::null_mut());
         },
         handler if previous.sa_flags & libc::SA_SIGINFO != 0 => {
             type Handler = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
-            // SAFETY: the flag says that the handler has this type.
+            // SAFETY: with `SA_SIGINFO`, the handler takes these three arguments.
             let handler = unsafe { mem::transmute::<libc::sighandler_t, Handler>(handler) };
             handler(signal, info, context);
         }
         handler => {
-            // SAFETY: without the flag, the handler has this type.
+            // SAFETY: without `SA_SIGINFO`, the handler takes only the signal number.
             let handler = unsafe { mem::transmute::<libc::sighandler_t, extern "C" fn(c_int)>(handler) };
             handler(signal);
         }

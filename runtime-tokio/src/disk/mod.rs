@@ -26,29 +26,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Interval between attempts to lock a directory that another process holds, and the wait after which that is logged.
+/// The interval between attempts to lock a data directory that another process holds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_AFTER: Duration = Duration::from_secs(10);
 
 pub struct DataDir {
     root: PathBuf,
     locks: lock::Locks,
-    /// Locks of log segments by name. etcd takes the same locks, so neither opens the other's segments.
+    /// WAL segment locks by file name. etcd takes the same locks, so neither program opens segments that the other is
+    /// using.
     segments: Mutex<BTreeMap<String, fs::File>>,
     held: Mutex<usage::Held>,
     is_synced: bool,
 }
 
 impl DataDir {
-    /// Creates the directory if it is missing and locks it. An existing one keeps its owner and mode.
+    /// Creates the directory if it is missing, and locks it. An existing directory keeps its owner and mode.
     ///
-    /// Errors: `WouldBlock` if another process holds the lock; errors of the file system.
+    /// Errors: `WouldBlock` if another process holds the lock; file system errors.
     pub fn open(root: &Path) -> io::Result<DataDir> {
         prepare(root)?;
         DataDir::lock(root)
     }
 
-    /// Like [`open`](DataDir::open), but waits while another process holds the lock: the previous one may still be writing.
+    /// Like [`open`](DataDir::open), but waits for the lock, because the member's previous process may still be
+    /// writing.
     pub async fn open_when_free(root: &Path) -> io::Result<DataDir> {
         prepare(root)?;
         let (begun, mut is_logged) = (Instant::now(), false);
@@ -116,12 +118,12 @@ fn no_access(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot access data directory: {error}"))
 }
 
-/// Adds the path, which the system's errors lack.
+/// Prefixes an OS error with the path, which it does not include.
 fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Creates a folder and its parents, and syncs each parent.
+/// Creates a directory and its missing ancestors, and fsyncs each parent to make the new entry durable.
 fn make_folder(folder: &Path) -> io::Result<()> {
     if folder.as_os_str().is_empty() || folder.is_dir() {
         return Ok(());
@@ -176,7 +178,7 @@ impl Disk for DataDir {
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry.map_err(with_path(&path))?;
-            // Every file of a member has a UTF-8 name.
+            // A member only creates files with UTF-8 names, so other names are skipped.
             if let (true, Ok(name)) = (entry.file_type()?.is_file(), entry.file_name().into_string()) {
                 names.push(name);
             }
@@ -225,7 +227,7 @@ pub struct DataFile {
     file: fs::File,
     path: PathBuf,
     is_synced: bool,
-    /// Of a WAL segment.
+    /// Detects that the file was moved or deleted. Set only for WAL segments.
     presence: Option<Presence>,
     reserve: Reserve,
     unsynced: crate::process::seeded_bugs::Unsynced,
@@ -233,7 +235,8 @@ pub struct DataFile {
 
 impl Drop for DataFile {
     fn drop(&mut self) {
-        // Other processes see unsynced writes until the machine fails.
+        // Flush the writes that a seeded bug held back: even without fsync, other processes see writes until the
+        // machine fails.
         self.unsynced.write_to(&mut self.file).ok();
     }
 }
@@ -258,7 +261,7 @@ impl File for DataFile {
                 Err(error) => return Err(with_path(&self.path)(error.into())),
             }
         }
-        // The capacity may be a little more than was asked for.
+        // `pread` fills the vector's capacity, which may exceed the requested length.
         bytes.truncate(wanted);
         Ok(bytes.into())
     }
@@ -285,7 +288,7 @@ impl File for DataFile {
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {
-        // `set_len` would fill a longer file with zeros.
+        // `set_len` beyond the end would extend the file with zeros.
         if len >= self.len().await? {
             return Ok(());
         }
@@ -373,7 +376,7 @@ mod tests {
             file.append(Bytes::from_static(b"end")).await.unwrap();
             assert_eq!(&file.read_at(48, 9).await.unwrap()[..], b"aaend");
             drop(file);
-            // As after the end of a process: the reader of the log finds its end.
+            // Reopen as after a restart: the preallocated zeros count as content until WAL recovery truncates them.
             let mut again = disk.open("0.wal").await.unwrap();
             assert!(again.len().await.unwrap() > 53);
             again.truncate(53).await.unwrap();
@@ -448,7 +451,7 @@ mod tests {
         });
     }
 
-    /// etcd locks its backend file and the segments, not the directory.
+    /// etcd locks its backend file and its WAL segments, not the directory.
     #[test]
     fn files_locked_by_a_real_etcd_are_not_opened() {
         let folder = TempDir::new("disk");

@@ -1,4 +1,4 @@
-//! Notices that a WAL segment has left its path. Writes to a deleted or moved file succeed, but no start would find them.
+//! Detects that an open WAL segment was deleted or moved. Writes to it would succeed, but recovery would not find them.
 use detcd_platform::{FileId, file_id, file_id_at};
 use std::{ffi::CString, fs::File, io, os::unix::ffi::OsStrExt as _, path::Path};
 
@@ -8,7 +8,7 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// `None` if the system does not tell which file this is.
+    /// Returns `None` if the OS cannot report the file's identity.
     pub fn of(file: &File, path: &Path) -> Option<Presence> {
         Some(Presence {
             path: CString::new(path.as_os_str().as_bytes()).ok()?,
@@ -16,7 +16,8 @@ impl Presence {
         })
     }
 
-    /// Errors: `NotFound` if the path leads nowhere or to another file. Other errors of the system prove nothing.
+    /// Errors: `NotFound` if the path no longer exists or names another file. Other OS errors are inconclusive and
+    /// ignored.
     pub fn check(&self) -> io::Result<()> {
         let is_gone = match file_id_at(&self.path) {
             Ok(identity) => identity != self.identity,

@@ -1,22 +1,23 @@
-//! Zeros behind the last record of a log segment.
+//! Preallocates zeros after the last record of a WAL segment.
 //!
-//! A sync of a file that has grown writes its inode too, which is one more wait for the disk. A record that overwrites
-//! synced zeros spares that. etcd preallocates its segments, so every reader takes a length word of zero for the end.
+//! An fdatasync of a file that has grown must also write its inode, which costs another disk round trip. Overwriting
+//! durable zeros avoids that. etcd preallocates its segments too, so every reader treats a zero length word as the end.
 use std::{
     fs::File,
     io::{self, Seek as _, Write as _},
     os::unix::fs::FileExt as _,
 };
 
-/// Longer appends use an existing reserve, but get no new one: it would hold few of them, and its zeros cost writes too.
+/// Larger appends use preallocated space but do not extend it: few of them would fit, and writing the zeros has a cost
+/// too.
 const SHORT_BYTES_MAX: usize = 64 << 10;
-/// A reserve holds this many appends like the one that exhausted the last reserve, within the two bounds below.
+/// A preallocation fits this many appends the size of the latest, within `PREALLOCATION_BYTES_MIN..=ZEROS.len()` bytes.
 const APPENDS: usize = 32;
-/// A sync of this many bytes takes hardly longer than the sync of a single record.
+/// An fsync of this many bytes takes hardly longer than an fsync of a single record.
 const RESERVE_BYTES_MIN: usize = 64 << 10;
 static ZEROS: [u8; 512 << 10] = [0; 512 << 10];
 
-/// The reserve of one file.
+/// Tracks the preallocated zeros at the end of one file.
 #[derive(Debug)]
 pub struct Reserve {
     is_wanted: bool,
@@ -25,7 +26,7 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// With `is_wanted`, the file must be opened without `O_APPEND` and positioned at its end.
+    /// If `is_enabled`, the file must be opened without `O_APPEND` and positioned at its end.
     pub fn new(is_wanted: bool) -> Reserve {
         Reserve { is_wanted, left: 0 }
     }
@@ -34,7 +35,7 @@ impl Reserve {
         self.left
     }
 
-    /// Forgets the reserve after the file was truncated within its content.
+    /// Resets the count of preallocated bytes, for a truncation that removes them.
     pub fn clear(&mut self) {
         self.left = 0;
     }
@@ -50,7 +51,7 @@ impl Reserve {
             let len = (APPENDS * bytes.len()).clamp(RESERVE_BYTES_MIN, ZEROS.len());
             match file.write_all_at(&ZEROS[..len], end) {
                 Ok(()) => self.left = len as u64,
-                // A disk without room for a reserve can still have room for records.
+                // A disk that is too full to preallocate can still have room for records.
                 Err(_) => file.set_len(end)?,
             }
         }

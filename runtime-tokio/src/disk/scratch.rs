@@ -1,4 +1,4 @@
-//! Temporary files without names, which go when the process ends.
+//! Temporary files that are unlinked on creation, so they cannot outlive the process.
 use super::mapping;
 use bytes::Bytes;
 use detcd_core::MemoryBudget;

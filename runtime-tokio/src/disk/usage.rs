@@ -1,4 +1,4 @@
-//! The space in and around a directory, with the removed files that this process still holds.
+//! Disk usage of a directory and its file system, including unlinked files that this process still holds open.
 use bytes::Bytes;
 use detcd_driver::Usage;
 use std::{
@@ -9,14 +9,14 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Lives as long as a handle or a mapping of its file.
+/// A reference count shared by all handles and mappings of one file.
 pub type Holder = Arc<()>;
 
-/// The files that are open or mapped.
+/// Tracks open and mmapped files, which keep their disk space after they are unlinked.
 #[derive(Default)]
 pub struct Held {
     named: BTreeMap<PathBuf, Weak<()>>,
-    /// With their former paths and their sizes.
+    /// Unlinked files, each with its reference count, former path and size in bytes.
     unlinked: Vec<(Weak<()>, PathBuf, u64)>,
 }
 
@@ -48,7 +48,7 @@ impl Held {
     }
 }
 
-/// A mapping that counts as a holder of its file.
+/// Wraps a mapping so that its file counts as open until the mapping is dropped.
 pub fn holding(mapped: Bytes, holder: &Holder) -> Bytes {
     struct Holding(Bytes, #[expect(dead_code, reason = "only its lifetime matters")] Holder);
     impl AsRef<[u8]> for Holding {
@@ -69,7 +69,8 @@ pub fn total_and_free_bytes(path: &Path) -> io::Result<(u64, u64)> {
     Ok(if total == 0 || free > UNLIMITED { (UNLIMITED, UNLIMITED) } else { (total, free) })
 }
 
-/// All but [`Usage::unlinked`]. The free space is read first: a file that is removed meanwhile must not count twice.
+/// Measures a directory's usage, except [`Usage::unlinked`]. Free space is read first, so that a concurrently removed
+/// file does not count as both used and free.
 pub fn of(directory: &Path) -> io::Result<Usage> {
     let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(directory);
     let (total, free) = total_and_free_bytes(existing)?;

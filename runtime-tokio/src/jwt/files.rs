@@ -1,9 +1,9 @@
-//! Key files that can change while the member runs.
+//! JWT key files, which are reloaded while the member runs.
 use super::{Method, keys::Keys};
 use crate::process::reload::FromFiles;
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
-/// The options of signed tokens. The paths name PEM files; see [`Jwt::new`](super::Jwt::new).
+/// The JWT options. The paths name PEM files; see [`Jwt::new`](super::Jwt::new).
 #[derive(Clone, Debug)]
 pub struct JwtFiles {
     pub method: Method,
@@ -12,12 +12,12 @@ pub struct JwtFiles {
     pub ttl: Duration,
 }
 
-/// The reason why key files cannot be used, for the operator.
+/// An unusable key file, with a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyError {
     /// A file cannot be read.
     File(String),
-    /// A key is missing, or does not fit.
+    /// A key is missing, invalid, or unsuitable for the signing method.
     Key(String),
 }
 
@@ -42,7 +42,7 @@ impl JwtFiles {
     }
 }
 
-/// The keys in use.
+/// The JWT keys in use: either fixed, or reloaded when their files change.
 pub enum CurrentKeys {
     Fixed(Keys),
     InFiles(FromFiles<Keys, KeyError>),
@@ -96,7 +96,7 @@ mod tests {
         (pem("PRIVATE KEY", key.to_pkcs8v1().unwrap().as_ref()), pem("PUBLIC KEY", public.as_ref()))
     }
 
-    /// The new file has another inode, whatever the resolution of its times.
+    /// Replaces a file by rename. The new inode makes the change detectable even with coarse timestamps.
     fn replace(path: &Path, content: &str) {
         let new = path.with_extension("new");
         fs::write(&new, content).unwrap();

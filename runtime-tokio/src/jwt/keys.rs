@@ -1,4 +1,4 @@
-//! Reads keys, signs and verifies.
+//! Parses JWT keys, and creates and verifies signatures.
 use super::{Method, pem};
 use aws_lc_rs::{
     encoding::{AsDer, PublicKeyX509Der},
@@ -22,7 +22,7 @@ enum Private {
     Ed25519(Ed25519KeyPair),
 }
 
-/// `MISSING` and `MISMATCH` are etcd's texts.
+/// `MISSING_KEY` and `KEY_MISMATCH` are etcd's error messages.
 const MISSING: &str = "auth: missing key data";
 const MISMATCH: &str = "auth: public and private keys don't match";
 const PRIVATE_UNFIT: &str = "the private key does not fit this sign-method";
@@ -30,8 +30,8 @@ const PUBLIC_UNFIT: &str = "a public key does not fit this sign-method";
 const TOO_SHORT: &str = "the RSA key is too short for this sign-method";
 const TOO_SHORT_TO_SIGN: &str = "the RSA key is too short to sign tokens: it needs 2048 bits";
 
-/// RFC 7518, section 3.5, makes the salt as long as the hash, as etcd does since 3.5. Earlier versions made it as long as
-/// possible.
+/// For tokens from etcd before 3.5, which used the longest possible PSS salt. Later versions use the hash's length, as
+/// RFC 7518, section 3.5, requires.
 const PS256_LONG_SALT: alg::RsaParameters = long_salt(alg::RSA_PSS_2048_8192_SHA256);
 const PS384_LONG_SALT: alg::RsaParameters = long_salt(alg::RSA_PSS_2048_8192_SHA384);
 const PS512_LONG_SALT: alg::RsaParameters = long_salt(alg::RSA_PSS_2048_8192_SHA512);
@@ -47,7 +47,7 @@ impl Keys {
             Method::Hs256 => files.secret(hmac::HMAC_SHA256),
             Method::Hs384 => files.secret(hmac::HMAC_SHA384),
             Method::Hs512 => files.secret(hmac::HMAC_SHA512),
-            // These two verify with keys from 1024 bits on, the others from 2048.
+            // RS256 and RS512 verify with keys of at least 1024 bits. The other RSA methods need 2048.
             Method::Rs256 => {
                 files.rsa(&alg::RSA_PKCS1_SHA256, &[&alg::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY])
             }
@@ -166,7 +166,8 @@ impl Files<'_> {
         self.pair(&[&alg::ED25519], read_private, |der| read_public(&alg::ED25519, der))
     }
 
-    /// The private key, if given, and all public keys accepted for verification. The readers take DER.
+    /// Parses the private key, if given, and all public keys, and checks that they match. `read_private` and
+    /// `read_public` take DER.
     fn pair(
         &self,
         verifying: &[&'static dyn VerificationAlgorithm],
@@ -206,15 +207,15 @@ fn spki(key: &impl AsDer<PublicKeyX509Der<'static>>) -> Spki {
     key.as_der().expect("a key that was read can be written").as_ref().to_vec()
 }
 
-/// An empty file counts as not given.
+/// Parses a key file into PEM blocks. Returns `None` for an absent or empty file.
 fn blocks(file: Option<&[u8]>) -> Result<Option<Vec<pem::Block>>, String> {
     let Some(bytes) = file.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
     let text = std::str::from_utf8(bytes).map_err(|_| "a key file is not in PEM")?;
     Ok(Some(pem::blocks(text)))
 }
 
-/// The public keys of a file in DER; one empty entry if the file has none. Only the first certificate of a chain signs
-/// tokens.
+/// A file's public keys in DER, or one empty (invalid) key if it has none. Of a certificate chain, only the leaf's key
+/// is used.
 fn public_keys(blocks: &[pem::Block]) -> Vec<Vec<u8>> {
     let Some(first) = blocks.first() else { return vec![Vec::new()] };
     if first.is_certificate {

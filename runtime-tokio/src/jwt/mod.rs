@@ -19,7 +19,7 @@ use keys::Keys;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Signs and verifies tokens with one method.
+/// Signs and verifies JWTs with one fixed algorithm.
 pub struct Jwt {
     method: Method,
     keys: CurrentKeys,
@@ -83,7 +83,7 @@ impl Jwt {
         Ok(Jwt { method, keys: CurrentKeys::Fixed(Keys::read(method, public, private)?), ttl })
     }
 
-    /// Like [`Jwt::new`], with keys that follow their files.
+    /// Like [`Jwt::new`], but reads the keys from files, and reloads them when the files change.
     pub fn open(files: JwtFiles) -> Result<Jwt, KeyError> {
         Ok(Jwt { method: files.method, ttl: files.ttl, keys: CurrentKeys::open(files)? })
     }
@@ -94,7 +94,7 @@ impl Jwt {
         let read = |part: &str| -> Option<Value> {
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
         };
-        // Never trust the token's choice of method: it could choose a weaker one.
+        // Never trust the token's `alg` header: it could select a weaker algorithm.
         if read(header)?.get("alg")?.as_str()? != self.method.name() {
             return None;
         }
@@ -125,7 +125,8 @@ impl Signer for Jwt {
 
     fn verify(&self, token: &str, now_secs: u64) -> Option<Principal> {
         let claims = self.claims(token)?;
-        // NumericDate can have a fraction. A missing time sets no limit; any other type is invalid.
+        // A NumericDate can be fractional. A missing `exp` or `nbf` claim sets no limit; a non-numeric claim is
+        // invalid.
         let time = |name: &str| claims.get(name).map_or(Some(None), |time| time.as_f64().map(Some));
         let now = now_secs as f64;
         let (end, begin) = (time("exp")?, time("nbf")?);

@@ -1,4 +1,4 @@
-//! The PEM files of token keys: their blocks, and the keys in certificates and PKCS#8.
+//! Parses the PEM files of JWT keys, and extracts keys from certificates and PKCS#8.
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use detcd_go_x509::der::{OCTET_STRING, Reader, SEQUENCE, constructed};
 
@@ -9,8 +9,8 @@ pub struct Block {
     pub der: Vec<u8>,
 }
 
-/// The blocks of a file in order; invalid ones are left out. Unlike the reader of `detcd_go_x509`, this one needs no line
-/// breaks.
+/// Parses a file's PEM blocks in order, skipping invalid blocks. Unlike the parser in `detcd_go_x509`, it does not
+/// require line breaks.
 pub fn blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     for rest in text.split("-----BEGIN ").skip(1) {
@@ -24,22 +24,22 @@ pub fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
-/// Extracts `subjectPublicKeyInfo` (RFC 5280, section 4.1). Like etcd, checks neither signature nor validity: the file is
-/// the operator's.
+/// Extracts `subjectPublicKeyInfo` (RFC 5280, section 4.1). Like etcd, checks neither signature nor validity, because
+/// the operator supplies the file.
 pub fn certified_key(certificate: &[u8]) -> Option<Vec<u8>> {
     let mut fields = Reader(certificate).read(SEQUENCE)?.read(SEQUENCE)?;
     fields.optional(constructed(0))?;
-    // Serial number, algorithm, issuer, validity and subject.
+    // Skip the serial number, algorithm, issuer, validity and subject.
     for _ in 0..5 {
         fields.any()?;
     }
     Some(fields.element(SEQUENCE)?.whole.to_vec())
 }
 
-/// Extracts the private key from PKCS#8 (RFC 5208). `None` if it is not wrapped.
+/// Extracts the private key from PKCS#8 (RFC 5208). `None` if the input is not PKCS#8.
 pub fn unwrapped(private: &[u8]) -> Option<&[u8]> {
     let mut fields = Reader(private).read(SEQUENCE)?;
-    // The version and the algorithm.
+    // Skip the version and the algorithm.
     fields.any()?;
     fields.any()?;
     fields.read(OCTET_STRING).map(|key| key.0)

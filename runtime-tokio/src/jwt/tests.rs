@@ -65,7 +65,7 @@ fn a_token_cannot_choose_its_method() {
             assert_eq!(jwt(other).verify(&token, NOW), None, "{method:?} as {other:?}");
         }
     }
-    // The public key of one method used as the secret of another.
+    // Algorithm confusion: the RSA public key is used as an HMAC secret.
     let public = file!("rsa.pub.pem");
     let forged = Jwt::new(Method::Hs256, None, Some(public), TTL).unwrap().sign(&ann(), NOW).unwrap();
     assert_eq!(jwt(Method::Rs256).verify(&forged, NOW), None);
@@ -125,7 +125,7 @@ fn a_certificate_replaces_a_public_key() {
         (Method::EdDsa, file!("ed25519.cert.pem")),
     ] {
         let token = jwt(method).sign(&ann(), NOW).unwrap();
-        // Only the first certificate of a chain signs tokens.
+        // Only the key of a chain's leaf certificate is used.
         let chain = [certificate, file!("rsa-other.pub.pem"), file!("p256.cert.pem")].concat();
         for file in [certificate, &chain] {
             let checker = Jwt::new(method, Some(file), None, TTL).unwrap();

@@ -1,4 +1,5 @@
-//! `--audit-log`: one JSON line for each call. A thread writes them, so that a slow or full disk never delays a call.
+//! `--audit-log`: one JSON line per call. A dedicated thread writes the lines, so that a slow or full disk never delays
+//! a call.
 use super::budget::ByteBudget;
 use crate::{process::clock, protocol::descriptors};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -19,15 +20,17 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Maximum number of lines that wait for the disk. Further ones are lost.
+/// Maximum number of queued audit lines. Further lines are dropped.
 const WAITING_MAX: usize = 16 * 1024;
-/// Pause between two attempts to flush a full queue.
+/// The delay between attempts to enqueue a flush while the queue is full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// The text fields of requests that hold no secrets. Numbers and booleans are always shown.
+/// The string and bytes fields of requests that hold no secrets and may be logged. Numbers and booleans are always
+/// logged.
 const TEXTS: [&str; 7] = ["key", "name", "peerURLs", "range_end", "role", "user", "version"];
 
-/// One line. The fields of the request follow the method; keys come first.
+/// One audit log line. The request's `key` and `range_end` follow the method, and its other fields are nested in
+/// `request`.
 #[derive(Debug, Default, Serialize)]
 pub struct Line<'a> {
     /// The time at which the call began.
@@ -54,11 +57,11 @@ pub struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// A line with the method and the request, which can be empty.
+    /// Builds an audit line from a method and its encoded request, which may be empty.
     pub fn of(method: &MethodDescriptor, request: &[u8]) -> Self {
         let request = DynamicMessage::decode(method.input(), request);
         let mut request = request.map(|request| shown(&request)).unwrap_or_default();
-        // A watch request has its fields one level below.
+        // A watch request nests its fields in `create_request`.
         if let Some(Json::Object(create)) = request.remove("create_request") {
             request = create;
         }
@@ -70,7 +73,7 @@ impl Line<'_> {
     }
 }
 
-/// The suffix for the name of a field whose bytes are not text.
+/// Appended to the name of a field that is base64-encoded because it is not UTF-8.
 const BASE64: &str = "_base64";
 
 fn shown(message: &DynamicMessage) -> Map<String, Json> {
@@ -114,11 +117,11 @@ fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
 enum Job {
     /// A line and its share of the [`ByteBudget`].
     Write(String, OwnedSemaphorePermit),
-    /// Asks for a reply once all earlier lines are written.
+    /// Requests an ack once all earlier lines are written.
     Flush(oneshot::Sender<()>),
 }
 
-/// The sending half of the log.
+/// Queues audit lines for the writer thread.
 pub struct AuditLog {
     jobs: SyncSender<Job>,
     budget: ByteBudget,
@@ -126,7 +129,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Starts the writing thread. Each call of `output`'s `write` gets one line.
+    /// Starts the writer thread, which passes one line to each `write` call on `output`.
     pub fn start(output: Box<dyn Write + Send>) -> io::Result<AuditLog> {
         let (jobs, waiting) = sync_channel(WAITING_MAX);
         let lost = Arc::new(AtomicU64::new(0));
@@ -143,7 +146,7 @@ impl AuditLog {
         }
     }
 
-    /// Begins the line of a request that is no gRPC call.
+    /// Starts auditing a plain HTTP (non-gRPC) request.
     pub fn begin(&self, client: Option<SocketAddr>, method: String, key: Option<String>) -> Exchange<'_> {
         let keys = key.map(|key| ("key".to_string(), Json::from(key))).into_iter().collect();
         let line = Line { ts: clock::rfc3339(clock::wall_nanos(), 6), method, keys, ..Line::default() };
@@ -151,7 +154,7 @@ impl AuditLog {
         Exchange { log: self, begun: Instant::now(), line, client, user: None, status: None }
     }
 
-    /// Waits until all lines are written or lost.
+    /// Waits until all queued lines are written or dropped.
     pub async fn flush(&self) {
         let (done_sender, done) = oneshot::channel();
         let mut job = Job::Flush(done_sender);
@@ -163,7 +166,8 @@ impl AuditLog {
     }
 }
 
-/// A request over HTTP. Writes its line when dropped, so also if the client leaves before the answer.
+/// An audited HTTP request. Its line is written on drop, so it is logged even if the client disconnects before the
+/// response.
 pub struct Exchange<'a> {
     log: &'a AuditLog,
     begun: Instant,
@@ -188,7 +192,7 @@ impl Drop for Exchange<'_> {
 struct Writer {
     output: Box<dyn Write + Send>,
     lost: Arc<AtomicU64>,
-    /// The last write failed, perhaps in the middle of its line.
+    /// Whether the last write failed, which may have left a partial line.
     has_failed: bool,
 }
 
@@ -202,7 +206,7 @@ impl Writer {
                 }
                 Job::Flush(done_sender) => {
                     self.report();
-                    // The member may have stopped waiting.
+                    // The flush may have timed out and dropped its receiver.
                     done_sender.send(()).ok();
                 }
             }
@@ -273,7 +277,7 @@ mod tests {
         assert_eq!(line("Watch", "Watch", &watch)["key"], "w");
     }
 
-    /// Fails as long as the switch is on.
+    /// A mock output whose writes fail with `StorageFull` while its flag is set.
     #[derive(Clone, Default)]
     struct Disk(Arc<Mutex<(bool, Vec<u8>)>>);
 
@@ -292,7 +296,7 @@ mod tests {
         }
     }
 
-    /// Hangs as long as it is locked, like a pipe without a reader.
+    /// A mock output whose writes block while its mutex is held, like a pipe that is not read.
     struct Pipe(Arc<Mutex<()>>);
 
     impl Write for Pipe {

@@ -1,10 +1,11 @@
-//! Limits the bytes that wait in an observer's queue. A limit on entries is not enough, since a key can have megabytes.
+//! Limits the bytes queued for the audit log or the trace exporter. A limit on entries is not enough, since a key can
+//! be megabytes long.
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// One permit for each byte that may wait.
+/// A semaphore with one permit per byte of queue capacity.
 pub struct ByteBudget(Arc<Semaphore>);
 
 impl ByteBudget {

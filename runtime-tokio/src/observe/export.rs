@@ -1,5 +1,5 @@
-//! Sends spans to an OpenTelemetry collector over gRPC, in batches. A collector that does not answer costs spans, and
-//! nothing else.
+//! Exports spans to an OpenTelemetry collector over gRPC, in batches. If the collector does not respond, spans are
+//! dropped and calls are unaffected.
 use super::{
     otlp::{
         EXPORT, ExportRequest, ExportResponse, Resource, ResourceSpans, Scope, ScopeSpans, Span, attribute,
@@ -26,16 +26,16 @@ use tonic::{
     Request, Status, client::Grpc, codec::CompressionEncoding, metadata::MetadataMap, transport::Channel,
 };
 
-/// Average time until a batch is sent again, as in etcd.
+/// The mean delay before the first retry of a batch, as in etcd.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// Bytes after which a batch is sent early. Collectors take 4 MiB by default, and the spans of one call have less than a
-/// quarter of that.
+/// A batch is sent early once it reaches this size. Collectors accept 4 MiB by default, and one call's spans add less
+/// than 1 MiB.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// The name under which etcd makes its spans.
+/// etcd's OpenTelemetry instrumentation scope name.
 const SCOPE: &str = "go.etcd.io/etcd";
 
-/// The receiver of spans, and how this member introduces itself.
+/// The trace collector's address, and the service identity that this member reports to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collector {
     /// The collector's host and port.
@@ -48,11 +48,11 @@ pub struct Collector {
 pub enum Job {
     /// The spans of one call, and their share of the byte budget.
     Send(Vec<Span>, OwnedSemaphorePermit),
-    /// Asks for a reply once all earlier spans are sent or lost.
+    /// Requests an ack once all earlier spans are sent or dropped.
     Flush(oneshot::Sender<()>),
 }
 
-/// Starts the task. `lost` counts the spans that the collector does not get.
+/// Spawns the exporter task. `lost_spans` counts the spans that never reach the collector.
 pub fn start(collector: Collector, lost: Arc<AtomicU64>, on: &Handle) -> Result<mpsc::Sender<Job>, String> {
     start_with(collector, lost, on, Variables::of_environment(), FIRST_PAUSE)
 }
@@ -82,7 +82,7 @@ struct Exporter {
     client: Grpc<Channel>,
     first_pause: Duration,
     lost: Arc<AtomicU64>,
-    /// The last batch did not arrive.
+    /// Whether the last export failed. Ensures that an outage is logged only once.
     is_down: bool,
 }
 
@@ -116,7 +116,7 @@ impl Exporter {
             }
             drop(permits);
             if let Some(done_sender) = flushed {
-                // The member may have stopped waiting.
+                // The flush may have timed out and dropped its receiver.
                 done_sender.send(()).ok();
             }
         }
@@ -147,7 +147,7 @@ impl Exporter {
 
     fn request(&self, mut spans: Vec<Span>) -> ExportRequest {
         let Collector { service_name, instance_id, .. } = &self.collector;
-        // Flags override variables.
+        // Command-line flags override attributes from environment variables.
         let mut attributes = self.variables.attributes.clone();
         attributes.insert("service.name".to_string(), service_name.clone());
         if !instance_id.is_empty() {
@@ -163,7 +163,7 @@ impl Exporter {
         ExportRequest { resource_spans }
     }
 
-    /// Sends a batch until the collector has it, or until there is no time left.
+    /// Exports a batch, and retries transient errors with backoff until the export timeout.
     async fn export(&mut self, request: ExportRequest) -> Result<(), Status> {
         let end = Instant::now() + self.variables.timeout;
         let mut pauses = Pauses::new(self.first_pause);
@@ -206,7 +206,7 @@ mod tests {
 
     type Seen = Arc<Mutex<Vec<(HeaderMap, ExportRequest)>>>;
 
-    /// Answers with these codes, one after the other.
+    /// Starts a mock collector that responds with the given gRPC status codes in order.
     async fn collector(codes: Vec<&'static str>) -> (String, Seen) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, seen) = (listener.local_addr().unwrap().to_string(), Seen::default());
@@ -240,7 +240,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_is_sent_again_after_a_temporary_error() {
-        // Busy twice, then done; then final.
+        // Unavailable and DeadlineExceeded are retried until OK. InvalidArgument is not retried.
         let (address, seen) = collector(vec!["14", "4", "0", "3"]).await;
         let text = str::to_string;
         let attributes =

@@ -1,5 +1,5 @@
-//! Observers of calls: the audit log and traces. Each gets the details of a call when it has ended. Without observers,
-//! nothing is collected.
+//! The call observers: the audit log and the tracer. Each receives a call's details when it completes. With both
+//! disabled, nothing is collected.
 pub mod audit;
 mod budget;
 mod export;
@@ -35,9 +35,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time that each observer gets to empty its queue when the member stops.
+/// How long the audit log and the tracer each get to drain their queue at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The header of a response ends within this many bytes.
+/// A response's `ResponseHeader` lies within this many leading bytes.
 const HEADER_BYTES: usize = 64;
 
 #[derive(Default)]
@@ -46,16 +46,16 @@ pub struct Observers {
     pub tracer: Option<Tracer>,
 }
 
-/// The address that a client connected to, an extension of its requests.
+/// A request extension with the local address that the client connected to.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerAddress(pub SocketAddr);
 
-/// The address of a client of the JSON gateway, an extension of the calls made for it. A client could forge a header.
+/// The address of a JSON gateway client. It is passed as a request extension because a client could forge a header.
 #[derive(Clone, Copy, Debug)]
 pub struct GatewayClient(pub IpAddr);
 
 impl Observers {
-    /// Begins to observe a call; `None` if no observer wants it. `node` acts for the caller.
+    /// Starts observing a call; `None` if it is neither audited nor traced. `node` carries the caller's credentials.
     pub fn begin(
         self: &Arc<Self>,
         node: Node<Tokio>,
@@ -82,7 +82,7 @@ impl Observers {
         })
     }
 
-    /// Waits until the observers have emptied their queues, or for `FLUSH_TIMEOUT` each.
+    /// Waits for the audit log and the tracer to drain their queues, for at most `FLUSH_TIMEOUT` each.
     pub async fn flush(&self) {
         if let Some(audit) = &self.audit {
             tokio::time::timeout(FLUSH_TIMEOUT, audit.flush()).await.ok();
@@ -93,21 +93,21 @@ impl Observers {
     }
 }
 
-/// The details of one call.
+/// The details collected during one call for the audit log and the tracer.
 pub struct Observed {
     observers: Arc<Observers>,
     trace: Option<Context>,
     client: Option<String>,
     server: Option<ServerAddress>,
-    /// The user at the beginning of the call. `None` also for a token that this member learns only during the call.
+    /// The authenticated user when the call started. Also `None` if this member did not know the token yet.
     user: Option<String>,
     node: Node<Tokio>,
-    /// The only request of the call as it arrived. Empty if the client can send several.
+    /// The call's request as a raw gRPC frame. Empty for client-streaming calls.
     request: Mutex<Vec<u8>>,
     received_bytes: AtomicU64,
-    /// The beginning of the response.
+    /// The first bytes of the response, which contain its revision.
     reply: OnceLock<Bytes>,
-    /// When the handler was done, and its steps.
+    /// The time at which the handler finished, and the timings of its steps.
     served: OnceLock<(Instant, Steps)>,
 }
 
@@ -116,9 +116,9 @@ pub struct CallOutcome<'a> {
     pub method: &'a MethodDescriptor,
     pub begun: Instant,
     pub sent_bytes: u64,
-    /// The name of the status code.
+    /// The name of the gRPC status code.
     pub code: &'static str,
-    /// The error's text.
+    /// The gRPC status message.
     pub message: &'a str,
 }
 
@@ -142,7 +142,7 @@ impl Observed {
         }
     }
 
-    /// Logs a message of a client that can send several.
+    /// Writes an audit line for one message of a client-streaming call.
     pub fn log_request(&self, method: &MethodDescriptor, message: &[u8]) {
         if let Some(audit) = &self.observers.audit {
             let user = self.user();
@@ -155,7 +155,7 @@ impl Observed {
         }
     }
 
-    /// Hands the call to the observers.
+    /// Reports the completed call to the audit log and the tracer.
     pub fn end(&self, end: &CallOutcome<'_>) {
         let (now, wall) = (Instant::now(), clock::wall_nanos());
         let wall = |at: Instant| {
@@ -193,7 +193,7 @@ impl Observed {
         self.user.clone().or_else(|| self.node.user())
     }
 
-    /// The request without its head and compression.
+    /// Takes the request message, decompressed and without its gRPC frame header.
     fn request(&self) -> Option<Bytes> {
         let whole = std::mem::take(&mut *self.request.lock().unwrap_or_else(PoisonError::into_inner));
         let whole = Bytes::from(whole);
@@ -203,7 +203,7 @@ impl Observed {
             return Some(message);
         }
         let mut plain = Vec::new();
-        // The service refuses larger requests too.
+        // Decompress no more than the service's own request size limit.
         let max = self.node.config().max_request_bytes.saturating_add(OVERHEAD_BYTES);
         let mut decoder = flate2::read::GzDecoder::new(&message[..]).take(max as u64);
         decoder.read_to_end(&mut plain).ok()?;

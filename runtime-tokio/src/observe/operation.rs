@@ -1,4 +1,4 @@
-//! The spans that etcd makes for its operations: their names, and attributes from the request.
+//! The names and attributes of etcd's operation spans, such as `range` and `txn`.
 use super::otlp::{KeyValue, attribute};
 use bytes::Bytes;
 use detcd_core::command::check;
@@ -10,7 +10,7 @@ use detcd_proto::{
     },
 };
 
-/// The name and attributes of a call's operation span; `None` if it has none. `path`: service and method.
+/// The name and attributes of a call's operation span, or `None` if it has no such span. `path` is `service/method`.
 pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     Some(match path {
         "etcdserverpb.KV/Range" => {
@@ -37,7 +37,7 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
         "etcdserverpb.Lease/LeaseGrant" => {
             let request = LeaseGrantRequest::decode(request).ok()?;
             let mut attributes = vec![attribute("ttl", request.ttl)];
-            // The server chooses the ID if there is none.
+            // An ID of 0 means that the server chooses the lease ID.
             if request.id != 0 {
                 attributes.push(attribute("id", request.id));
             }
@@ -50,10 +50,10 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     })
 }
 
-/// Maximum length of a text that callers choose. A collector refuses a whole batch that is too large.
+/// Maximum length of a client-controlled string in a span. A collector rejects an oversized batch as a whole.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Cuts a text to `TEXT_BYTES_MAX`.
+/// Truncates a string to at most `STRING_BYTES_MAX` bytes, at a character boundary.
 pub fn shortened(text: &str) -> String {
     (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default().to_string()
 }

@@ -1,7 +1,7 @@
-//! The messages of the OpenTelemetry protocol that traces need, with its names and numbers, in its version 1.
+//! The subset of the OTLP v1 protobuf messages that trace export needs.
 use prost::{Enumeration, Message, Oneof};
 
-/// Path of the call that takes an [`ExportRequest`].
+/// The path of the gRPC method that takes an [`ExportRequest`].
 pub const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 #[derive(Clone, PartialEq, Message)]
@@ -10,7 +10,7 @@ pub struct ExportRequest {
     pub resource_spans: Vec<ResourceSpans>,
 }
 
-/// The collector's remarks on rejected spans are ignored.
+/// The collector's response. Its report of rejected spans is not decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ExportResponse {}
 
@@ -58,7 +58,6 @@ pub struct Span {
     pub name: String,
     #[prost(enumeration = "SpanKind", tag = "6")]
     pub kind: i32,
-    /// Nanoseconds since 1970, here and in the next field.
     #[prost(fixed64, tag = "7")]
     pub start_time_unix_nano: u64,
     #[prost(fixed64, tag = "8")]

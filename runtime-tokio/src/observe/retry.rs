@@ -1,20 +1,20 @@
-//! Decides when a batch that the collector refused is sent again, by the rules of the OpenTelemetry protocol.
+//! The OTLP retry policy: which export errors are retried, and with what backoff.
 use prost::Message;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Each pause is this many times as long as the one before, and varies by half, as in etcd.
+/// The growth factor of the retry delay. Each delay also gets ±50 % jitter, as in etcd.
 const GROWTH: f64 = 1.5;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// `google.rpc.Status`.
+/// The `details` field of the protobuf message `google.rpc.Status`.
 #[derive(Clone, PartialEq, Message)]
 struct Details {
     #[prost(message, repeated, tag = "3")]
     details: Vec<Detail>,
 }
 
-/// `google.protobuf.Any`.
+/// The protobuf message `google.protobuf.Any`.
 #[derive(Clone, PartialEq, Message)]
 struct Detail {
     #[prost(string, tag = "1")]
@@ -23,7 +23,7 @@ struct Detail {
     value: Vec<u8>,
 }
 
-/// `google.rpc.RetryInfo`.
+/// The protobuf message `google.rpc.RetryInfo`.
 #[derive(Clone, PartialEq, Message)]
 struct RetryInfo {
     #[prost(message, optional, tag = "1")]
@@ -38,18 +38,19 @@ struct Delay {
     nanos: i32,
 }
 
-/// The pauses between the attempts for one batch.
+/// Exponential backoff between the attempts to export one batch.
 pub struct Pauses {
     next: Duration,
 }
 
 impl Pauses {
-    /// `first`: the average of the first pause.
+    /// `first` is the first retry delay, before jitter.
     pub fn new(first: Duration) -> Pauses {
         Pauses { next: first }
     }
 
-    /// The pause after this error; `None` if the error is final. `chance`: a random number between 0 and 1.
+    /// The delay before the next attempt, or `None` if `error` is not retryable. `jitter` is a random number between 0
+    /// and 1.
     pub fn after(&mut self, error: &Status, chance: f64) -> Option<Duration> {
         let asked = asked_pause(error);
         let is_temporary = match error.code() {
@@ -59,7 +60,7 @@ impl Pauses {
             | Code::OutOfRange
             | Code::Unavailable
             | Code::DataLoss => true,
-            // This error is temporary only if the collector names a pause.
+            // `ResourceExhausted` is retryable only if the collector sends `RetryInfo`.
             Code::ResourceExhausted => asked.is_some(),
             _ => false,
         };
@@ -69,7 +70,7 @@ impl Pauses {
     }
 }
 
-/// The minimum pause that the collector asks for.
+/// The minimum retry delay from the collector's `RetryInfo`, if any.
 fn asked_pause(error: &Status) -> Option<Duration> {
     let details = Details::decode(error.details()).ok()?.details;
     let detail = details.iter().find(|detail| detail.type_url.ends_with("/google.rpc.RetryInfo"))?;

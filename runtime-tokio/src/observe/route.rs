@@ -1,4 +1,4 @@
-//! The way to the collector: directly or through a proxy of the environment, with or without TLS.
+//! Connects to the trace collector, directly or through a proxy set in the environment, with or without TLS.
 use crate::{
     Running,
     transport::{
@@ -22,7 +22,7 @@ use tonic::{
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// gRPC's port for an address without one.
+/// gRPC's default port, used if the address has no port.
 const PORT: u16 = 443;
 
 #[derive(Clone)]
@@ -31,12 +31,12 @@ pub struct Route {
     /// The collector's host and port.
     address: String,
     files: Option<ClientFiles>,
-    /// The TLS client, set once its files can be read: traces must not keep a member from starting.
+    /// The TLS client. It is loaded lazily, so that unreadable tracing certificates cannot keep a member from starting.
     tls: Arc<OnceLock<ClientTls>>,
 }
 
 impl Route {
-    /// With `files`, connections use TLS.
+    /// Connections use TLS if `tls_files` is set.
     pub fn new(address: &str, files: Option<ClientFiles>) -> Result<Route, String> {
         let invalid = |why: &dyn std::fmt::Display| format!("invalid collector address {address:?}: {why}");
         let scheme = if files.is_some() { "https" } else { "http" };
@@ -48,7 +48,7 @@ impl Route {
         Ok(Route { endpoint, address, files, tls: Arc::default() })
     }
 
-    /// Connects on first use, and again when the connection is lost.
+    /// Returns a channel that connects on first use and reconnects automatically.
     pub fn channel(&self) -> Channel {
         self.endpoint.connect_with_connector_lazy(self.clone())
     }

@@ -1,4 +1,5 @@
-//! Traces: a span for each sampled call, one inside for the operation, and inside that one for each step.
+//! Builds traces: a server span for each sampled call, a child span for its operation, and a grandchild span for each
+//! step.
 use super::{
     CallOutcome,
     budget::ByteBudget,
@@ -21,10 +22,10 @@ use std::{
 };
 use tokio::{runtime::Handle, sync::mpsc};
 
-/// The sampling rate that takes every trace: rates are in millionths.
+/// The sampling rate that samples every trace. Rates are in parts per million.
 pub const ALL: u32 = 1_000_000;
 
-/// The codes that mark a span as failed. The other errors are the caller's fault.
+/// The gRPC status codes that mark a span as failed. Other errors are the client's fault.
 const ERRORS: [&str; 6] =
     ["Unknown", "DeadlineExceeded", "Unimplemented", "Internal", "Unavailable", "DataLoss"];
 
@@ -35,32 +36,33 @@ pub struct Tracer {
     budget: ByteBudget,
     /// A trace is sampled if the last 64 bits of its ID, shifted right by one, are below this.
     limit: u64,
-    /// The state of the generator of IDs.
+    /// The SplitMix64 state that generates trace and span IDs.
     ids: AtomicU64,
 }
 
-/// The trace and the parent of a call's span.
+/// The trace ID, parent span ID and `tracestate` of a sampled call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context {
     trace: [u8; 16],
-    /// The ID of the parent span; empty for the first span of a trace.
+    /// The parent span's ID; empty for a root span.
     parent: Vec<u8>,
     state: String,
 }
 
-/// A call that has ended.
+/// A completed call, from which the spans are built.
 pub struct Call<'a> {
     pub end: &'a CallOutcome<'a>,
     pub ended: Instant,
-    /// When the handler was done, and its steps.
+    /// The time at which the handler finished, and the timings of its steps.
     pub served: Option<(Instant, Steps)>,
     pub server: Option<SocketAddr>,
-    /// The only request; empty if the client could send several.
+    /// The encoded request; empty for client-streaming calls.
     pub request: Bytes,
 }
 
 impl Tracer {
-    /// `per_million`: the share of traces to sample, of those that begin here. The error is for the operator.
+    /// Starts the exporter. `per_million` is the sampling rate for calls that have no parent span. The error is a
+    /// message for the operator.
     pub fn start(collector: Collector, per_million: u32, on: &Handle) -> Result<Tracer, String> {
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(|error| error.to_string())?;
@@ -72,7 +74,7 @@ impl Tracer {
         Ok(Tracer { jobs, lost, budget: ByteBudget::new(), limit, ids })
     }
 
-    /// Continues the caller's trace, or begins one. `None` if the call is not sampled.
+    /// Continues the client's trace, or starts a new trace. `None` if the call is not sampled.
     pub fn begin(&self, headers: &HeaderMap) -> Option<Context> {
         if let Some(Parent { trace, span, is_sampled, state }) = trace_context::parent(headers) {
             return is_sampled.then(|| Context { trace, parent: span.to_vec(), state });
@@ -85,7 +87,7 @@ impl Tracer {
         (second >> 1 < self.limit).then(|| Context { trace, parent: Vec::new(), state: String::new() })
     }
 
-    /// Sends the spans of a call. `wall`: nanoseconds since 1970.
+    /// Queues a completed call's spans for export. `to_unix_nanos` converts an instant to wall-clock time.
     pub fn end(&self, context: &Context, call: &Call<'_>, wall: impl Fn(Instant) -> u64) {
         let CallOutcome { method, begun, code, message, .. } = *call.end;
         let path = format!("{}/{}", method.parent_service().full_name(), method.name());
@@ -136,7 +138,7 @@ impl Tracer {
         }
     }
 
-    /// Waits until the collector has all spans, or does not answer.
+    /// Waits until all queued spans are exported or dropped.
     pub async fn flush(&self) {
         let (done_sender, done) = tokio::sync::oneshot::channel();
         if self.jobs.send(Job::Flush(done_sender)).await.is_ok() {
@@ -144,13 +146,13 @@ impl Tracer {
         }
     }
 
-    /// The next ID, by SplitMix64, which repeats no number and needs no lock.
+    /// Generates a trace or span ID with SplitMix64, which is lock-free and never repeats a value.
     fn id(&self) -> u64 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut id = self.ids.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
         id = (id ^ (id >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         id = (id ^ (id >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        // Zero stands for a missing ID.
+        // Zero is not a valid trace or span ID.
         (id ^ (id >> 31)).max(1)
     }
 }

@@ -1,36 +1,36 @@
-//! The caller's trace and span, from the headers of W3C Trace Context. Invalid headers are ignored, as in OpenTelemetry's
-//! library for Go, so a caller cannot make spans large.
+//! Parses the W3C Trace Context headers. Invalid headers are ignored, as in OpenTelemetry's Go library, so a client
+//! cannot inflate spans.
 use http::HeaderMap;
 use std::collections::BTreeSet;
 
 const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
 
-/// Limits of `tracestate`: entries, and the length of a key's parts and of a value in bytes.
+/// W3C limits for `tracestate`: the number of entries, then the lengths of keys, their parts and values in bytes.
 const ENTRIES_MAX: usize = 32;
 const KEY_MAX: usize = 256;
 const TENANT_MAX: usize = 241;
 const SYSTEM_MAX: usize = 14;
 const VALUE_MAX: usize = 256;
 
-/// The caller's span.
+/// The client's span, which becomes the parent of the call's span.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Parent {
     pub trace: [u8; 16],
     pub span: [u8; 8],
     pub is_sampled: bool,
-    /// Entries of tracing systems, in the form of the header.
+    /// The validated `tracestate` header: vendor-specific entries, comma-separated.
     pub state: String,
 }
 
-/// The caller's span; `None` if the caller has no trace.
+/// Parses the client's span from the request headers; `None` without a valid `traceparent`.
 pub fn parent(headers: &HeaderMap) -> Option<Parent> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let parent = position(text(TRACEPARENT)?)?;
     Some(Parent { state: text(TRACESTATE).and_then(state).unwrap_or_default(), ..parent })
 }
 
-/// Parses `traceparent`.
+/// Parses the `traceparent` header: `version-traceid-spanid-flags`.
 fn position(text: &str) -> Option<Parent> {
     fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
         let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -47,7 +47,7 @@ fn position(text: &str) -> Option<Parent> {
     let [version] = bytes(parts.next()?)?;
     let (trace, span) = (bytes(parts.next()?)?, bytes(parts.next()?)?);
     let [flags] = bytes::<1>(parts.next()?)?;
-    // Later versions may add parts and flags.
+    // Future `traceparent` versions may add fields and flags.
     let is_valid = version != 0xff && (version > 0 || (parts.next().is_none() && flags <= 3));
     let is_sampled = flags & 1 == 1;
     (is_valid && trace != [0; 16] && span != [0; 8]).then(|| Parent {
@@ -72,7 +72,7 @@ fn state(text: &str) -> Option<String> {
     Some(entries.join(","))
 }
 
-/// Whether this is a key of `tracestate`: a name, or a tenant and its system with `@` between them.
+/// Whether this is a valid `tracestate` key: a simple name or `tenant@system`.
 fn is_key(key: &str) -> bool {
     let is_part = |part: &str, max: usize| {
         let is_known =

@@ -1,5 +1,5 @@
-//! The variables of OpenTelemetry that etcd's exporter follows. The flags decide about the collector's address, the service's name
-//! and the sampling; a certificate turns TLS on.
+//! The `OTEL_*` environment variables that etcd's exporter honours. The collector address, service name and sampling
+//! rate come from flags instead. Setting a certificate enables TLS.
 use super::otlp::{KeyValue, Span, Value};
 use crate::transport::{percent, tls::ClientFiles};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -9,17 +9,17 @@ use std::{collections::BTreeMap, time::Duration};
 pub struct Variables {
     /// The headers that are sent with each batch.
     pub headers: HeaderMap,
-    /// The attributes of the resource, by name.
+    /// The OpenTelemetry resource attributes, by name.
     pub attributes: BTreeMap<String, String>,
     /// The certificate files, if connections use TLS.
     pub tls: Option<ClientFiles>,
     pub is_compressed: bool,
-    /// The time for one batch with all its attempts.
+    /// The timeout for exporting one batch, including retries.
     pub timeout: Duration,
-    /// Time to collect a batch, and the number of spans after which it is sent early.
+    /// How long spans are collected into a batch. A batch that reaches `batch_spans_max` is sent early.
     pub batch_interval: Duration,
     pub batch_spans: usize,
-    /// Maximum number of calls whose spans wait for the collector. Spans of further calls are lost.
+    /// Maximum number of calls whose spans are queued for export. Spans of further calls are dropped.
     pub waiting_max: usize,
     /// Maximum number of attributes of one span; `None` for no limit.
     pub attributes_max: Option<usize>,
@@ -32,7 +32,7 @@ impl Variables {
         Variables::parse(|name| std::env::var(name).ok())
     }
 
-    /// Reads the variables. Invalid values are logged and ignored.
+    /// Parses the `OTEL_*` variables. Invalid values are logged and ignored.
     fn parse(variable: impl Fn(&str) -> Option<String>) -> Variables {
         let given = |name: &str| {
             let value = variable(name).unwrap_or_default().trim().to_string();
@@ -46,7 +46,7 @@ impl Variables {
             }
             number.ok()
         };
-        // The variable for traces overrides that for all signals.
+        // `OTEL_EXPORTER_OTLP_TRACES_*` overrides the generic `OTEL_EXPORTER_OTLP_*`.
         let exporter = |name: &str| {
             let traces = given(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
             traces.or_else(|| given(&format!("OTEL_EXPORTER_OTLP_{name}")))
@@ -105,7 +105,7 @@ impl Variables {
         }
     }
 
-    /// Applies the limits to the attributes of a span.
+    /// Truncates a span's attributes to the configured count and length.
     pub fn limit(&self, span: &mut Span) {
         if let Some(max) = self.attributes_max {
             span.attributes.truncate(max);
@@ -121,7 +121,7 @@ impl Variables {
     }
 }
 
-/// The entries of `name=value,name=value`.
+/// Splits `name=value,name=value` into pairs.
 fn pairs<'a>(variable: &'a str, text: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     text.split(',').filter(|entry| !entry.trim().is_empty()).filter_map(move |entry| {
         let pair = entry.split_once('=').map(|(name, value)| (name.trim(), value));
@@ -135,7 +135,7 @@ fn pairs<'a>(variable: &'a str, text: &'a str) -> impl Iterator<Item = (&'a str,
 fn headers(text: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in pairs("OTEL_EXPORTER_OTLP_HEADERS", text) {
-        // Values can be secret, so the log does not have them.
+        // Header values can be secrets, so they are never logged.
         match (HeaderName::try_from(name), HeaderValue::try_from(percent::decode(value).trim())) {
             (Ok(name), Ok(mut value)) => {
                 value.set_sensitive(true);

@@ -26,7 +26,8 @@ pub async fn serve(
             accepted = listener.accept() => accepted,
             () = stopping.cut() => return,
         };
-        // While the member starts, another thread polls this loop. Raft's sockets must not depend on a reactor.
+        // Register the socket with the consensus thread's I/O driver, so that Raft never depends on a reactor. During
+        // start-up, this loop runs on another thread.
         let registered = {
             let _consensus = threads.consensus.enter();
             accepted.detach().and_then(Detached::attach)
@@ -42,7 +43,7 @@ pub async fn serve(
     }
 }
 
-/// Whether a path belongs to Raft's links, whose requests are never evicted.
+/// Whether a path carries Raft traffic. A connection is never evicted during such a request.
 pub(super) fn is_link(path: &str) -> bool {
     path == "/raft" || path.starts_with("/raft/")
 }

@@ -1,4 +1,4 @@
-//! The body of a peer's request as a byte stream. Each read has the read timeout, as in etcd.
+//! Reads the body of a peer's request as a byte stream. As in etcd, the read timeout applies to each read.
 use crate::protocol::read_to_end::ReadToEnd;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
@@ -16,7 +16,7 @@ impl Reader {
         Reader { body, read: BytesMut::new(), silence_max }
     }
 
-    /// `None` if the body breaks, stalls, or has more than `bytes_max`.
+    /// Reads the whole body. `None` on an error or timeout, or if it exceeds `bytes_max`.
     pub async fn whole(mut self, bytes_max: usize) -> Option<Bytes> {
         let mut whole = BytesMut::new();
         while let Some(bytes) = self.next().await.ok()? {
@@ -28,7 +28,7 @@ impl Reader {
         Some(whole.freeze())
     }
 
-    /// The next bytes; `None` at the end.
+    /// Reads the next chunk; `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
         if !self.read.is_empty() {
             return Ok(Some(self.read.split().freeze()));

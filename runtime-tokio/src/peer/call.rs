@@ -1,4 +1,4 @@
-//! Requests to a peer outside Raft.
+//! The client side of non-Raft peer requests, such as lease renewals, promotions and HashKV.
 use super::{
     client::{Connection, ConnectionError},
     hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
@@ -15,7 +15,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use std::time::Duration;
 
-/// Timeout of a promotion, as of client requests in etcd.
+/// The timeout of a learner promotion, equal to etcd's client request timeout.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of HashKV, which reads the whole keyspace.
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,15 +28,15 @@ pub const PROTOBUF: [(HeaderName, HeaderValue); 1] =
 /// The path for the checksums of a partly received snapshot; `/<term>-<index>` follows.
 pub const PARTIAL_PATH: &str = "/raft/snapshot/draft";
 
-/// etcd's errors for a promotion.
+/// etcd's error messages for a rejected learner promotion.
 pub const NOT_LEARNER: &str = "membership: can only promote a learner member";
 pub const NOT_READY: &str = ClientError::LearnerNotReady.text();
 
-/// Sends one request. Lease calls are frequent and can be repeated, so they reuse connections.
+/// Sends one request to a peer. Lease calls are frequent and safe to retry, so they use pooled connections.
 pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
     let url = net.url(peer).ok_or(CallFailed::Unreachable)?;
     let lost = |_: ConnectionError| CallFailed::Unreachable;
-    // A promotion returns once it is applied; its caller has a timeout of its own.
+    // The peer responds to a promotion only after applying it. The caller enforces a separate timeout.
     let wait_max = match call {
         PeerCall::Promote { .. } => PROMOTION_TIMEOUT,
         PeerCall::HashKv { .. } => HASH_TIMEOUT,
@@ -94,7 +94,7 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
         .await
         .map_err(lost)?;
     let status = answer.status();
-    // A lease can have any number of keys.
+    // A TimeToLive response can list any number of keys.
     let bytes_max =
         if matches!(call, PeerCall::TimeToLive(_)) { i32::MAX as usize } else { ANSWER_BYTES_MAX };
     let body = Limited::new(answer.into_body(), bytes_max).collect();

@@ -61,7 +61,7 @@ impl From<hyper::Error> for ConnectionError {
     }
 }
 
-/// A connection to a peer. Dropping it closes it, also with a request in flight.
+/// A connection to a peer. It closes on drop, even with a request in flight.
 pub struct Connection {
     http: Http,
     slot: Option<Slot>,
@@ -73,18 +73,19 @@ struct Http {
     _task: AbortOnDrop,
 }
 
-/// The connections for calls, by peer URL. Clients decide how many calls there are, so their connections need a limit.
+/// Connection pools for non-Raft calls, by peer URL. They are bounded because client load determines the number of
+/// calls.
 #[derive(Clone)]
 pub struct Pools {
     capacity: usize,
     by_url: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
 }
 
-/// Busy and idle connections together never exceed the capacity.
+/// One peer's connection pool. Busy and idle connections together never exceed the capacity.
 struct Pool {
     /// A permit for each busy connection.
     slots: Arc<Semaphore>,
-    /// Oldest first.
+    /// Idle connections with the time of their last use, oldest first.
     idle: Mutex<Vec<(Http, Instant)>>,
 }
 
@@ -111,7 +112,8 @@ impl Pools {
 }
 
 impl Pool {
-    /// The idle connections that are young enough: etcd closes a connection that was idle for [`TIMEOUT`].
+    /// Locks the idle connections and drops any that are about to expire: etcd closes a connection that is idle for
+    /// [`DEFAULT_IO_TIMEOUT`].
     fn idle(&self) -> MutexGuard<'_, Vec<(Http, Instant)>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let expired = idle.partition_point(|(_, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
@@ -124,16 +126,16 @@ impl Pool {
     }
 }
 
-/// Where the requests of a connection go.
+/// How a connection's requests are addressed: to the peer directly, or through an HTTP proxy.
 pub struct Route {
     /// The peer's `Host` header.
     host: HeaderValue,
-    /// The proxy that forwards plain requests. It needs the whole URL in each.
+    /// The forward proxy for non-TLS requests, if any. It needs an absolute URL in each request.
     relay: Option<&'static Proxy>,
 }
 
 impl Route {
-    /// Addresses a request to this path of the peer.
+    /// Sets the request's URI, `Host` header and proxy credentials for `path` on the peer.
     pub fn direct<B>(&self, request: &mut Request<B>, path: &str) -> Result<(), ConnectionError> {
         let host = self.host.to_str().unwrap_or_default();
         let url = if self.relay.is_some() { format!("http://{host}{path}") } else { path.to_string() };
@@ -155,7 +157,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Time without progress after which a connection is dead. A stream's sender writes a heartbeat three times as often.
+/// A peer connection that makes no progress for this long is considered dead. A stream's sender writes three heartbeats
+/// in that time.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens connections to peers.
@@ -163,13 +166,13 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Dialer {
     /// Maximum time for a peer to accept a connection, and for its TLS handshake.
     pub wait_max: Duration,
-    /// The TLS settings. Without them, servers are verified against the system's authorities.
+    /// The peer TLS settings. If `None`, servers are verified against the system CAs.
     pub tls: Option<Arc<Tls>>,
-    /// The name that the peers' certificates must contain, if it is not that of their URL.
+    /// The name that peer certificates must contain. Defaults to the URL's host.
     pub server_name: Option<String>,
-    /// A connection without data for this long is closed.
+    /// A connection that receives no data for this long is closed.
     pub read_timeout: Duration,
-    /// A stream whose connection takes no byte for this long is closed; the peer dials again.
+    /// A stream whose writes stall for this long is closed; the peer then redials.
     pub write_timeout: Duration,
     /// The source address of the connections; `None` leaves it to the kernel.
     pub source: Option<IpAddr>,
@@ -195,7 +198,7 @@ impl Dialer {
     /// Connects to an HTTP URL or a Unix socket, with TLS for `https` and `unixs`.
     pub async fn dial(&self, url: &str) -> Result<(Stream, Route), ConnectionError> {
         let bad = || ConnectionError::Url(url.to_string());
-        // Member updates store URLs as typed.
+        // MemberUpdate stores URLs verbatim, so they need normalizing.
         let url = &detcd_core::urls::normal(url);
         let mut relay = None;
         let (stream, host, is_secure) = if let Some((file, is_secure)) = socket::unix_path(url) {
@@ -220,7 +223,7 @@ impl Dialer {
         };
         let route = Route { host: HeaderValue::try_from(&host).map_err(|_| bad())?, relay };
         match is_secure {
-            // etcd's peers use HTTP/1.1, and name no protocol.
+            // etcd's peers use HTTP/1.1 without ALPN.
             true => {
                 let name = self.server_name.as_deref().unwrap_or(&host);
                 Ok((self.within(self.tls_client()?.connect(name, &[], stream)).await?, route))
@@ -244,13 +247,13 @@ impl Dialer {
 }
 
 impl Connection {
-    /// Opens a new connection for a call. Waits while the peer has its limit of connections for calls.
+    /// Opens a new connection for a non-Raft call. Waits while the peer's pool is exhausted.
     pub async fn open(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         Connection::dial(url, dialer, Connection::slot(url, dialer).await?).await
     }
 
-    /// Like [`Connection::open`], but prefers an idle connection. The peer may be closing that, so the call must be
-    /// safe to repeat.
+    /// Like [`Connection::open`], but prefers an idle connection. The peer may be closing it concurrently, so the call
+    /// must be safe to retry.
     pub async fn reuse(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         let slot = Connection::slot(url, dialer).await?;
         while let Some(mut http) = slot.pool.take_newest() {
@@ -261,7 +264,7 @@ impl Connection {
         Connection::dial(url, dialer, slot).await
     }
 
-    /// Leaves the connection to the next [`Connection::reuse`]. Its response must have been read.
+    /// Returns the connection to its pool for [`Connection::reuse`]. The response must have been read completely.
     pub fn keep(self) {
         if let Some(slot) = self.slot {
             slot.pool.idle().push((self.http, Instant::now()));
@@ -277,11 +280,12 @@ impl Connection {
         Ok(Connection { slot: Some(slot), ..Connection::open_link(url, dialer).await? })
     }
 
-    /// Opens a connection for Raft messages or probes. It never waits for calls: the number of peers bounds such links.
+    /// Opens a connection for Raft messages or probes. It bypasses the pool, so calls cannot delay it; the number of
+    /// peers bounds these connections.
     pub async fn open_link(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         let (stream, route) = dialer.dial(url).await?;
         let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // `request` reports the end of the connection.
+        // Connection errors are reported by `request`.
         let task = tokio::spawn(async move { connection.await.ok() }).abort_handle();
         Ok(Connection { http: Http { requests, route, _task: AbortOnDrop(task) }, slot: None })
     }

@@ -20,7 +20,7 @@ pub fn failure(why: impl Display) -> Failure {
     Failure::Other(why.to_string().into())
 }
 
-/// Dials, and passes the bytes to the transport until the stream ends.
+/// Dials a peer's Raft stream, and passes its bytes to the transport until it closes.
 pub async fn read_stream(net: Net, id: ConnectionId, url: String, stream: Stream) {
     let Err(failure) = read(&net, id, &url, stream).await;
     net.transport().failed(id, &failure);

@@ -15,9 +15,9 @@ use detcd_driver::{
 use detcd_proto::{Message as _, raftpb};
 use http::{Method, Request, StatusCode};
 
-/// Chunks queued for the driver; a chunk is one read from the socket.
+/// Maximum number of snapshot chunks queued for the driver. A chunk is one read from the socket.
 const CHUNKS_MAX: usize = 4;
-/// Maximum size of the message in bytes. The database has no such limit.
+/// Maximum size of the leading MsgSnap in bytes. The database after it is unlimited.
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub fn parse_skipped(text: &str) -> Option<Beginning> {
@@ -25,7 +25,7 @@ pub fn parse_skipped(text: &str) -> Option<Beginning> {
     Some(Beginning { bytes: bytes.parse().ok()?, digest: u32::from_str_radix(digest, 16).ok()? })
 }
 
-/// Receives a snapshot without the skipped part. Responds once the snapshot is installed.
+/// Receives a snapshot, and responds once it is installed. `skipped` is the prefix that a resumed transfer omits.
 pub async fn receive(net: &Net, skipped: Beginning, request: Request<ReadToEnd>) -> Answer {
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");

@@ -1,11 +1,13 @@
-//! The JSON of `/members/hashkv`, as Go's encoder writes it: numbers are numbers, zero values are omitted.
+//! The JSON of `/members/hashkv`, as Go's encoder writes it: 64-bit integers are not quoted, and zero values are
+//! omitted.
 use detcd_proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 
-/// etcd's error texts.
+/// etcd's error messages for a revision that cannot be hashed.
 pub const COMPACTED: &str = "mvcc: required revision has been compacted";
 pub const FUTURE_REVISION: &str = "mvcc: required revision is a future revision";
-/// Appended to [`FUTURE_REVISION`]. etcd matches only that first part.
+/// detcd's suffix for the [`FUTURE_REVISION`] message. etcd still recognizes the error, since it matches only the first
+/// part.
 pub const REVISION_LOST: &str = "though all committed entries are applied";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,7 +24,7 @@ pub struct HashKvJson {
     hash: u32,
     #[serde(default, skip_serializing_if = "is_zero")]
     compact_revision: i64,
-    /// Absent in members before 3.6.
+    /// etcd omits this field before version 3.6.
     #[serde(default, skip_serializing_if = "is_zero")]
     hash_revision: i64,
 }

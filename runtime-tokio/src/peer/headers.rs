@@ -35,13 +35,13 @@ impl Identity {
         headers
     }
 
-    /// The headers of every response to a peer.
+    /// Adds the headers that every response to a peer carries.
     pub fn answer_headers(&self, headers: &mut HeaderMap) {
         headers.insert(CLUSTER_ID, hex(self.cluster.0));
         headers.insert(SERVER_VERSION, version_header(SERVER));
     }
 
-    /// Returns etcd's error if the peer's version or cluster does not fit.
+    /// Returns etcd's error message if the peer has an incompatible version or another cluster ID.
     pub fn mismatch(&self, theirs: &HeaderMap) -> Option<&'static str> {
         let version = |name| {
             let text = theirs.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
@@ -58,7 +58,7 @@ impl Identity {
     }
 }
 
-/// Maximum length of the list of a peer's URLs. It is kept, also if a stranger sends it.
+/// Maximum length of the `X-PeerURLs` header. It is bounded because the URLs are stored even for unknown senders.
 const URLS_BYTES_MAX: usize = 4096;
 
 /// The sender's ID and peer URLs.

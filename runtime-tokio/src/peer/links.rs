@@ -1,4 +1,5 @@
-//! The driver's [`Net`](detcd_driver::Net): its [`Transport`] on HTTP connections, and calls and snapshots beside it.
+//! Implements the driver's [`Net`](detcd_driver::Net) over HTTP: Raft messages go through its [`Transport`], while
+//! calls and snapshots use separate connections.
 use super::{
     call,
     client::{AbortOnDrop, Connection, ConnectionError, Dialer},
@@ -22,7 +23,7 @@ use std::{
 };
 use tokio::sync::{Notify, mpsc};
 
-/// Snapshot streams queued for the driver.
+/// Maximum number of incoming snapshots queued for the driver.
 const SNAPSHOTS_MAX: usize = 8;
 
 /// The links to all peers. Cheap to clone; `shutdown` closes them.
@@ -34,7 +35,7 @@ pub(super) struct Shared {
     dialer: Dialer,
     pub threads: Threads,
     transport: Mutex<Transport<HttpWire>>,
-    /// The queue of arrivals is no longer full.
+    /// Notified when the driver's inbound queue is no longer full.
     pub has_room: Notify,
     snapshots: mpsc::Sender<Inbound>,
     arrived_snapshots: tokio::sync::Mutex<mpsc::Receiver<Inbound>>,
@@ -61,7 +62,7 @@ impl Net {
         }))
     }
 
-    /// The counters of each peer, ascending by ID, and whether a stream from it is open.
+    /// Each peer's ID, its link metrics, and whether a stream from it is open; sorted by ID.
     pub fn links(&self) -> Vec<(MemberId, Arc<LinkMeters>, bool)> {
         self.transport().links().collect()
     }
@@ -86,7 +87,7 @@ impl Net {
         &self.0.dialer
     }
 
-    /// Opens a connection for a stream, a post or a probe.
+    /// Opens a connection for a Raft stream, a `POST /raft` or a probe.
     pub(super) async fn connect(&self, url: &str) -> Result<Connection, ConnectionError> {
         Connection::open_link(url, self.dialer()).await
     }
@@ -104,10 +105,11 @@ impl Net {
         self.transport().links().find_map(|(id, meters, _)| (id == peer).then_some(meters))
     }
 
-    /// Waits while the driver's queue is full. The sender's queue then fills, and drops messages.
+    /// Waits while the driver's inbound queue is full. This backpressure fills the sending peer's queue, which then
+    /// drops messages.
     pub(super) async fn room(&self) {
         while self.transport().wire().is_full() {
-            // Created before the second check, so that it cannot miss the notification.
+            // Create the future before checking again, so that no notification is missed.
             let has_room = self.0.has_room.notified();
             if self.transport().wire().is_full() {
                 has_room.await;
@@ -120,8 +122,8 @@ impl Net {
         self.0.snapshots.try_send(snapshot).is_ok()
     }
 
-    /// Runs a request on a serving thread, since the caller's thread may have no I/O driver. The request ends, and its
-    /// connection closes, if the caller is cancelled.
+    /// Runs a request on a serving thread, since the caller's thread may have no I/O driver. Cancelling the caller
+    /// aborts the request and closes its connection.
     async fn on_serving_thread<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,
@@ -164,7 +166,7 @@ impl detcd_driver::Net for Net {
     async fn next_stream(&self) -> Inbound {
         match self.0.arrived_snapshots.lock().await.recv().await {
             Some(snapshot) => snapshot,
-            // The sender lives as long as `self`.
+            // Cannot happen: `self` owns the channel's sender.
             None => std::future::pending().await,
         }
     }

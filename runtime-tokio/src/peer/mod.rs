@@ -8,14 +8,15 @@
 //! | `POST /raft/snapshot` | the sender | MsgSnap and the database |
 //! | `GET /raft/snapshot/draft/<term>-<index>` | the sender | the checksums of a partly received snapshot |
 //! | `POST /raft/snapshot/from/<byte>-<digest>` | the sender | like `POST /raft/snapshot`, with the rest of the database |
-//! | `GET /version`, `POST /leases`, `/leases/internal`, `/members/promote/<id>`, `/members/hashkv`, `/downgrade/enabled` | any member | requests outside Raft |
-//! | `POST /leases/batch` | a follower | many lease renewals |
-//! | `GET /members`, `/version` | a member that joins or founds a cluster | the member list, the versions |
+//! | `GET /version`, `POST /leases`, `/leases/internal`, `/members/promote/<id>`, `/members/hashkv`, `/downgrade/enabled` | any member | non-Raft requests |
+//! | `POST /leases/batch` | a follower | a batch of lease renewals |
+//! | `GET /members`, `/version` | a member that joins or bootstraps a cluster | the member list, the versions |
 //!
-//! The two longer snapshot paths are detcd's own: a real etcd answers 404 and gets the whole database. So is
-//! `/leases/batch`: after a 404, each renewal is a `POST /leases`.
+//! The `draft`, `from` and `batch` paths are detcd extensions, to which etcd responds with 404. The sender then falls
+//! back to sending the whole database, or to one `POST /leases` per renewal.
 //!
-//! The driver's [`Transport`](detcd_driver::transport::Transport) decides which connection a message takes, and when to dial.
+//! The driver's [`Transport`](detcd_driver::transport::Transport) decides which connection a message takes, and when to
+//! dial.
 mod accept;
 mod body;
 mod call;

@@ -1,22 +1,22 @@
-//! The peer port of a member that starts. Requests wait until the member takes part.
+//! Holds requests on the peer port until the member has started.
 //!
-//! The founders of a cluster ask each other whether it exists already. If each kept the others waiting until it has its own
-//! answers, all of them would wait for their timeouts. So a founder gets an error at once.
+//! Bootstrapping members ask each other whether the cluster already exists. Holding these requests would deadlock the
+//! members until their timeouts, so they fail immediately instead.
 use super::links::Net;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
-/// Marks the requests of a member that founds a cluster and so has no data yet.
+/// Marks requests from a member that is bootstrapping a new cluster and has no data yet.
 const FOUNDER: HeaderName = HeaderName::from_static("x-detcd-founder");
 
 pub fn founder_header() -> (HeaderName, HeaderValue) {
     (FOUNDER, HeaderValue::from_static("true"))
 }
 
-/// Opens the peer port once the member takes part.
+/// Opens the [`StartupGate`] once the member has started.
 pub struct Opener<F>(watch::Sender<Option<(Net, F)>>);
 
-/// The links and the member that answer peers, once the member takes part.
+/// Holds peer requests until the member has started, then provides its `Net` and request handler.
 #[derive(Clone)]
 pub struct Opening<F>(watch::Receiver<Option<(Net, F)>>);
 
@@ -32,7 +32,8 @@ impl<F> Opener<F> {
 }
 
 impl<F: Clone> Opening<F> {
-    /// `None` if the start has failed, or if the member starts and the request must not wait.
+    /// Waits until the member has started; `None` if start-up failed. A bootstrapping peer's request gets `None`
+    /// instead of waiting.
     pub(super) async fn wait(mut self, headers: &HeaderMap) -> Option<(Net, F)> {
         if headers.contains_key(FOUNDER) {
             return self.0.borrow().clone();

@@ -28,7 +28,7 @@ impl Threads {
     }
 }
 
-/// Where one connection runs. Only the task of that connection uses it.
+/// Tracks which thread a peer connection runs on, and which it should run on. Only the connection's task uses it.
 pub struct Placement {
     threads: Threads,
     wants_consensus: AtomicBool,
@@ -44,7 +44,7 @@ impl Placement {
         self.wants_consensus.load(Relaxed) == self.is_on_consensus.load(Relaxed)
     }
 
-    /// Runs the connection on the thread that it wants.
+    /// Spawns the connection's task, and respawns it on the other thread whenever a request needs that.
     pub fn spawn(self: Arc<Self>, mut connection: Running<()>) {
         let is_on_consensus = self.wants_consensus.load(Relaxed);
         self.is_on_consensus.store(is_on_consensus, Relaxed);
@@ -60,11 +60,11 @@ impl Placement {
         });
     }
 
-    /// Returns on the thread for this path.
+    /// Moves the connection's task to the thread that serves `path`.
     pub async fn move_for(&self, path: &str) {
         let is_raft = matches!(path, "/raft" | "/raft/probing") || path.starts_with("/raft/stream/");
         self.wants_consensus.store(is_raft, Relaxed);
-        // No waker is needed: the task on the other thread starts with a poll.
+        // No waker is needed: the future is polled again when it is respawned on the other thread.
         poll_fn(|_| if self.is_settled() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }

@@ -16,7 +16,7 @@ pub const FROM_REMOVED: &str = "cannot process message from removed member";
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// The connections of finished posts to one peer, with their URLs. There are never more than posts were in flight.
+/// Idle `POST /raft` connections to one peer, with their URLs. Their number is bounded by the peak of posts in flight.
 #[derive(Default)]
 pub struct KeptConnections(Mutex<Vec<(Connection, String)>>);
 
@@ -74,7 +74,7 @@ async fn request(
     })
 }
 
-/// A large message on a slow link gets as much time as on a stream: a timeout for each chunk.
+/// Allows one `timeout` per chunk, so that a large message on a slow link gets as much time as it would on a stream.
 fn wait_max(timeout: Duration, bytes: usize) -> Duration {
     timeout.saturating_mul(u32::try_from(1 + bytes / CHUNK_BYTES).unwrap_or(u32::MAX))
 }

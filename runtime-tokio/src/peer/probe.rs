@@ -1,5 +1,4 @@
-//! Measures the round-trip time to a peer and the difference of the wall clocks, for metrics and warnings. No decision
-//! depends on them.
+//! Measures the round-trip time and clock drift to a peer. Both are used only for metrics and warnings.
 use super::{client::Connection, links::Net};
 use crate::{process::clock, warn_throttled};
 use bytes::Bytes;
@@ -15,14 +14,14 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-/// The time between two probes, as in etcd: a second less than a stream may be silent.
+/// The probe interval, as in etcd: one second less than the default read timeout.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// etcd warns of a larger clock drift, at this interval.
+/// As in etcd, a larger clock drift is logged, once per `DRIFT_WARNING_INTERVAL`.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
 const DRIFT_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: usize = 4096;
-/// etcd's name for the connections that it probes.
+/// The value of the `round-tripper-name` field in etcd's probe warnings.
 const ROUND_TRIPPER: &str = "ROUND_TRIPPER_RAFT_MESSAGE";
 
 #[derive(Deserialize)]
@@ -100,8 +99,8 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// How far the peer's clock is behind, if that exceeds [`DRIFT_MAX`] whatever part of the round trip each direction took. A
-/// peer whose clock is ahead gives the warning itself.
+/// Estimates how far the peer's clock is behind, if that exceeds [`DRIFT_MAX`] even with asymmetric latency. A peer
+/// whose clock is ahead logs the warning itself.
 fn high_drift(body: &[u8], sent_nanos: u64, rtt: Duration) -> Option<Duration> {
     let Health { now } = serde_json::from_slice(body).ok()?;
     let peer_nanos = u64::try_from(DateTime::parse_from_rfc3339(&now).ok()?.timestamp_nanos_opt()?).ok()?;

@@ -1,4 +1,4 @@
-//! Requests of a member that has not joined the cluster yet.
+//! Fetches the member list and versions from peers before this member has joined the cluster.
 use super::{
     client::{Connection, ConnectionError, Dialer},
     headers::{CLUSTER_ID, Identity},
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 /// Maximum size of a response in bytes.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The member list of the member at a peer URL.
+/// Fetches the cluster ID and member list from a peer URL.
 pub async fn member_list(url: &str, asker: Asker, dialer: &Dialer) -> Option<Remote> {
     let (headers, body) = get(url, "/members", asker, dialer).await?;
     let id = headers.get(CLUSTER_ID)?.to_str().ok()?;
@@ -31,7 +31,7 @@ pub async fn member_list(url: &str, asker: Asker, dialer: &Dialer) -> Option<Rem
     Some(Remote { cluster, members })
 }
 
-/// The versions reported by each member that answers.
+/// Fetches the members' versions concurrently, omitting members that do not respond.
 pub async fn versions(members: &[Member], asker: Asker, dialer: &Dialer) -> Vec<(MemberId, Versions)> {
     let answers = members.iter().map(async |member| {
         for url in &member.peer_urls {
@@ -49,7 +49,7 @@ pub async fn versions(members: &[Member], asker: Asker, dialer: &Dialer) -> Vec<
 async fn get(url: &str, path: &str, asker: Asker, dialer: &Dialer) -> Option<(HeaderMap, Bytes)> {
     let wait_max = Duration::from_nanos(asker.wait_max(1).as_nanos()).max(dialer.wait_max);
     let response = async {
-        // A member that has not joined has no identity.
+        // This member has no member or cluster ID yet.
         let none = Identity { member: MemberId(0), cluster: ClusterId(0), peer_urls: Vec::new() };
         let mark = (asker == Asker::Founder).then(founder_header);
         let mut connection = Connection::open(url, dialer).await?;

@@ -1,4 +1,4 @@
-//! The peer port: message streams, posted messages, and etcd's other paths.
+//! The peer port's HTTP handlers: Raft streams, `POST /raft`, snapshots and non-Raft requests.
 use super::{
     body::Reader,
     call::{NOT_LEARNER, NOT_READY, PARTIAL_PATH},
@@ -37,12 +37,12 @@ use hyper::service::service_fn;
 use std::{convert::Infallible, future::Future, sync::Arc};
 use tokio::sync::Notify;
 
-/// Maximum size of a request outside Raft, in bytes.
+/// Maximum size of a non-Raft request body in bytes.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// Estimates the size of a key list without visiting it.
+/// The assumed key size, to estimate a response's size without iterating over its keys.
 const KEY_BYTES_TYPICAL: usize = 64;
 
-/// Handles requests outside Raft.
+/// Handles non-Raft requests from peers.
 pub trait PeerFront: Clone + Send + Sync + 'static {
     /// The member list, ascending by ID.
     fn members(&self) -> Vec<Member>;
@@ -83,7 +83,7 @@ pub(super) async fn serve_connection(
     });
     let connection = http1::connection(stream, HeadTimeout::PEERS, service);
     tokio::select! {
-        // The links report a disconnected peer.
+        // Connection errors are ignored here: the transport reports a disconnected peer.
         _ = connection => {}
         () = cut.notified() => {}
         () = stopping.cut() => {}
@@ -254,12 +254,12 @@ async fn version(front: &impl PeerFront, request: &Request<ReadToEnd>) -> Answer
     }
 }
 
-/// The request is a GET with a body, as in etcd.
+/// Serves `/members/hashkv`. As in etcd, the request is a GET with a body.
 async fn hash_kv(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
     if let Some(error) = not_get(&request) {
         return error;
     }
-    // etcd sends only this header here.
+    // On this path etcd sends only the cluster ID header, so versions are not checked.
     let cluster = request.headers().get(headers::CLUSTER_ID);
     if cluster.is_some_and(|id| *id != headers::hex(net.identity().cluster.0)) {
         return text(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
@@ -282,7 +282,7 @@ async fn hash_kv(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>)
     }
 }
 
-/// The checksums of a partly received snapshot.
+/// Serves the checksums of a partly received snapshot, so that the sender can resume the transfer.
 async fn partial_snapshot(
     net: &Net,
     front: &impl PeerFront,

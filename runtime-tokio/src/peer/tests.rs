@@ -65,7 +65,7 @@ impl PeerFront for Front {
     }
 }
 
-/// One member on loopback.
+/// A test member's peer transport, listening on loopback.
 struct Node {
     net: Net,
     stop: Stop,
@@ -140,7 +140,7 @@ async fn peers_connect_and_exchange_messages() {
             assert_eq!((got.from, got.to), (sender, receiver));
             terms.push(got.term);
         }
-        // Streams and posts can reorder messages.
+        // Messages can be reordered, because they are spread over two streams and posts.
         terms.sort_unstable();
         assert_eq!(terms, (1..=20).collect::<Vec<u64>>());
     }
@@ -196,7 +196,7 @@ async fn a_removed_member_is_told_so_and_rejected() {
 #[tokio::test]
 async fn an_unknown_sender_becomes_a_peer() {
     let (one, two) = (start(1, CLUSTER, listen().await), start(2, CLUSTER, listen().await));
-    // Member 2 has joined, and its log does not contain its leader yet.
+    // Member 2 has just joined, and does not know its leader from its log yet.
     one.net.set_peers(&[member(2, two.address)], &[]);
     one.net.send(message(MessageType::MsgApp, 1, 2, 7));
     assert_eq!(next_message(&two.net).await.term, 7);
@@ -397,7 +397,7 @@ async fn calls_to_a_peer_are_answered() {
     one.net.shutdown();
 }
 
-/// The driver's threads have no I/O driver; the reactors do.
+/// The member's dedicated threads have no tokio I/O driver, so `Net` must do its I/O on the reactors.
 #[test]
 fn links_work_from_threads_without_an_io_driver() {
     let reactors = Reactors::start(2).unwrap();
@@ -419,7 +419,7 @@ fn links_work_from_threads_without_an_io_driver() {
     end.recv_timeout(Duration::from_secs(20)).expect("the other thread is done");
 }
 
-/// Posts a snapshot over a raw connection; returns the response as far as it arrives.
+/// Posts a snapshot over a raw TCP connection, and returns the response bytes that were received.
 async fn post_snapshot(
     node: &Node,
     headers: &[(HeaderName, HeaderValue)],
@@ -527,7 +527,7 @@ async fn invalid_snapshots_are_rejected() {
     }
 }
 
-/// The peer accepts connections and never answers.
+/// The peer accepts connections but never responds.
 #[tokio::test]
 async fn the_read_timeout_ends_a_call_to_a_silent_peer() {
     let silent = listen().await;
@@ -551,7 +551,7 @@ async fn members_that_found_a_cluster_do_not_wait_for_each_other() {
     let urls = [format!("http://{}", listener.local_addr().unwrap())];
     let ((opener, opened), (_stop, stopping)) = (opening::<Front>(), stop());
     tokio::spawn(serve(listener, Security::Plain, opened, Threads::single(Handle::current()), stopping));
-    // Far longer than the answer takes.
+    // The dial timeout is long, so that only an immediate response can pass the assertion below.
     let dialer = Dialer::from(Duration::from_secs(60));
     let unknown = timeout(Duration::from_millis(900), member_list(&urls[0], Asker::Founder, &dialer)).await;
     assert!(unknown.expect("the answer comes at once").is_none());

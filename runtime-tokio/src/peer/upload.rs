@@ -27,12 +27,13 @@ use std::{
 use tokio::time::timeout;
 
 pub const PATH: &str = "/raft/snapshot";
-/// The path that resumes a snapshot; `/<byte>-<digest>` of the part to skip follows.
+/// The path that resumes a snapshot transfer. It is followed by `/<byte>-<digest>`: the length and digest of the prefix
+/// to skip.
 pub const PATH_FROM: &str = "/raft/snapshot/from";
 /// Maximum size of an error response in bytes.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 
-/// The request body: the message, then the database from the driver.
+/// The body of a snapshot request: the length-prefixed MsgSnap, then the database, streamed from the driver.
 struct Upload {
     head: Option<Bytes>,
     body: PipeOut,
@@ -99,7 +100,7 @@ pub async fn send(
         StreamFailed::Broken
     };
     let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // `send_request` reports the end of the connection.
+    // Connection errors are reported by `send_request`.
     let _connection = AbortOnDrop(tokio::spawn(async move { connection.await.ok() }).abort_handle());
     let answer = requests.send_request(request).await.map_err(failed)?;
     let status = answer.status();
@@ -111,7 +112,8 @@ pub async fn send(
         Ok(Ok(text)) => String::from_utf8_lossy(&text.to_bytes()).trim_end().to_string(),
         Ok(Err(_)) | Err(_) => String::new(),
     };
-    // Status 500 carries the peer's own reason; the other statuses belong to the protocol.
+    // A 500 response has the peer's own error message as its body. Other statuses are protocol errors, so the status is
+    // included.
     let is_reason = status == StatusCode::INTERNAL_SERVER_ERROR;
     Err(StreamFailed::Refused(if is_reason { text } else { format!("{status}: {text}") }))
 }

@@ -24,7 +24,7 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Arrivals queued for the driver. Beyond it, connections are not read.
+/// Capacity of the driver's inbound queue. While it is full, peer connections are not read.
 const ARRIVALS_MAX: usize = 4096;
 /// Maximum size of one chunk of a stream.
 pub const CHUNK_BYTES: usize = 64 * 1024;
@@ -40,12 +40,12 @@ pub struct HttpWire {
     driver: Option<Waker>,
 }
 
-/// A stream to a peer, until its [`MessageStream`] is dropped.
+/// The state of an outgoing Raft stream, kept until its [`MessageStream`] is dropped.
 struct Served {
     body: Option<Waker>,
-    /// Closes the connection, also while it is blocked in a write.
+    /// Notified to close the connection, even while it is blocked in a write.
     cut: Arc<Notify>,
-    /// Set by `finish`.
+    /// The final bytes to send before the stream closes. Set by `finish`.
     last_bytes: Option<Bytes>,
 }
 
@@ -83,7 +83,8 @@ impl HttpWire {
         Poll::Ready(arrival)
     }
 
-    /// Runs a task on the consensus thread. The transport is locked, so the task must not lock it when dropped.
+    /// Spawns a task on the consensus thread. The caller holds the transport's lock, so dropping the task must not take
+    /// that lock.
     fn spawn<F: Future<Output = ()> + Send + 'static>(
         &self,
         task: impl FnOnce(Net) -> F,
@@ -172,7 +173,7 @@ impl Wire for HttpWire {
             Note::Inactive => {
                 tracing::warn!("peer-id" = %peer, "peer became inactive (message send to peer failed)");
             }
-            // `StreamFailed` logs the cause.
+            // These need no log line: the `StreamFailed` warning reports the cause.
             Note::ReadTimeout | Note::QueueFull { has_stream: false } => {}
             Note::QueueFull { has_stream: true } => warn_throttled!(
                 "remote-peer-id" = %peer,

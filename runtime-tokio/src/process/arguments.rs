@@ -1,4 +1,4 @@
-//! The command line, as logs and status pages show it.
+//! Redacts passwords from the command line for logs and status pages.
 use std::env;
 
 const HIDDEN: &str = "***";
@@ -8,12 +8,12 @@ pub fn arguments() -> Vec<String> {
     without_passwords(env::args_os().map(|word| word.to_string_lossy().into_owned()))
 }
 
-/// The part of a flag's or variable's value that may be shown: passwords are left out.
+/// Returns the value of a flag or environment variable with any password redacted.
 pub fn shown<'a>(name: &str, value: &'a str) -> &'a str {
     let name = name.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
     match name.trim_start_matches("etcd-") {
         "discovery-password" => HIDDEN,
-        // A password can follow the name, after a colon.
+        // The value can be `user:password`.
         "discovery-user" => value.split(':').next().unwrap_or_default(),
         _ => value,
     }
@@ -22,7 +22,7 @@ pub fn shown<'a>(name: &str, value: &'a str) -> &'a str {
 fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
     let mut before = String::new();
     let shown = words.map(|word| {
-        // A password can look like a flag.
+        // A password can look like a flag, so first treat the argument as the previous flag's value.
         let value = shown(&std::mem::take(&mut before), &word);
         match word.split_once('=') {
             _ if value != word => value.to_string(),

@@ -1,4 +1,4 @@
-//! The monotonic clock, for all decisions, and the wall clock, for logs and answers only.
+//! The monotonic clock, used for all decisions, and the wall clock, used only in logs and responses.
 use detcd_core::Moment;
 use std::{
     mem::MaybeUninit,
@@ -20,13 +20,13 @@ impl Clock {
     }
 
     pub fn instant(&self, at: Moment) -> Instant {
-        // The wait for a moment that the platform's clock cannot express: one year.
+        // A moment that overflows `Instant` is treated as one year from now.
         const FAR: Duration = Duration::from_secs(60 * 60 * 24 * 365);
         self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR)
     }
 }
 
-/// Nanoseconds since 1970.
+/// The wall-clock time in nanoseconds since the Unix epoch.
 pub fn wall_nanos() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
@@ -37,7 +37,7 @@ pub fn local_nanos(wall_nanos: u64) -> u64 {
     let second = (wall_nanos / 1_000_000_000).try_into().unwrap_or_default();
     let mut parts = MaybeUninit::<libc::tm>::zeroed();
     #[expect(unsafe_code, reason = "the standard library does not know time zones")]
-    // SAFETY: both pointers are valid during the call, and zeros are a valid `tm` if it fails.
+    // SAFETY: both pointers are valid during the call, and zeros are a valid `tm` if `localtime_r` fails.
     let parts = unsafe {
         libc::localtime_r(&raw const second, parts.as_mut_ptr());
         parts.assume_init()

@@ -9,10 +9,11 @@ use std::{
     ptr,
 };
 
-/// Sizes are rounded up to a multiple of this, as the allocator does anyway.
+/// Block sizes are rounded up to a multiple of this, as the inner allocator does anyway.
 const STEP: usize = 16;
 const BLOCK_BYTES_MAX: usize = 1024;
-/// The capacity of one list. It holds the tree nodes that a batch of puts replaces. A thread keeps at most 4 MiB.
+/// The capacity of one free list: enough for the tree nodes that a batch of puts replaces. A thread's lists total at
+/// most 4 MiB.
 const LIST_BYTES: usize = 64 << 10;
 /// The alignment of all blocks in the lists.
 const ALIGNMENT: usize = 8;
@@ -20,15 +21,15 @@ const ALIGNMENT: usize = 8;
 /// A stack of blocks of one size. The first word of each block points to the next.
 struct List {
     top: Cell<*mut u8>,
-    /// Bytes that the list may still take. Zero on a thread that has not called [`FreeLists::reset`].
+    /// The list's remaining capacity in bytes. Zero on a thread that has not called [`FreeLists::reset`].
     room: Cell<usize>,
 }
 
-/// Empties the lists when its thread exits.
+/// Drains a thread's free lists when the thread exits.
 struct Owner(Cell<Option<&'static dyn GlobalAlloc>>);
 
 thread_local! {
-    // Without a destructor, so that it can be used while the thread exits.
+    // `LISTS` has no destructor, so that it stays usable while the thread exits.
     static LISTS: [List; BLOCK_BYTES_MAX / STEP] =
         const { [const { List { top: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; _] };
     static OWNER: Owner = const { Owner(Cell::new(None)) };
@@ -40,18 +41,18 @@ impl Drop for Owner {
     }
 }
 
-/// An allocator with free lists.
+/// Wraps an allocator with per-thread LIFO free lists for small blocks.
 pub struct FreeLists<A>(A);
 
 impl<A: GlobalAlloc> FreeLists<A> {
     /// # Safety
-    /// No thread may use two instances: its lists are not kept apart by allocator.
+    /// No thread may use two instances, because they would share its thread-local lists.
     pub const unsafe fn new(allocator: A) -> FreeLists<A> {
         FreeLists(allocator)
     }
 
-    /// Returns this thread's blocks to the allocator. A thread uses its lists from the first call on, and repeats the call
-    /// so that an idle thread keeps nothing.
+    /// Returns this thread's cached blocks to the inner allocator. The first call enables the thread's lists. Call it
+    /// periodically so that an idle thread retains no memory.
     pub fn reset(&'static self) {
         OWNER.with(|owner| owner.0.set(Some(&self.0)));
         empty(&self.0, LIST_BYTES);
@@ -74,7 +75,7 @@ fn with_list<T>(size: usize, action: impl FnOnce(&List) -> T) -> T {
     LISTS.with(|lists| action(&lists[size / STEP - 1]))
 }
 
-/// The layout of the block for an allocation; `None` if no list takes it.
+/// Rounds a layout up to its size class; `None` if its size or alignment fits no free list.
 #[inline]
 fn block_for(layout: Layout) -> Option<Layout> {
     let is_small = (1..=BLOCK_BYTES_MAX).contains(&layout.size()) && layout.align() <= ALIGNMENT;
@@ -85,13 +86,13 @@ impl List {
     #[inline]
     fn pop(&self, size: usize) -> Option<*mut u8> {
         let block = Some(self.top.get()).filter(|block| !block.is_null())?;
-        // SAFETY: `push` has written this word, and the list owns the block.
+        // SAFETY: `push` wrote the next pointer into the block's first word, and the list owns the block.
         self.top.set(unsafe { block.cast::<*mut u8>().read() });
         self.room.set(self.room.get() + size);
         Some(block)
     }
 
-    /// False if the list is full.
+    /// Pushes a freed block. Returns false if the list is full.
     ///
     /// # Safety
     /// `block` is unused, and was allocated with this list's `size` and [`ALIGNMENT`].
@@ -112,13 +113,13 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let block = block_for(layout);
         let reused = block.and_then(|block| with_list(block.size(), |list| list.pop(block.size())));
-        // SAFETY: see above.
+        // SAFETY: the caller guarantees a non-zero size, and rounding only enlarges the layout.
         reused.unwrap_or_else(|| unsafe { self.0.alloc(block.unwrap_or(layout)) })
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: see above.
+        // SAFETY: the caller guarantees a non-zero size, and rounding only enlarges the layout.
         unsafe { self.0.alloc_zeroed(block_for(layout).unwrap_or(layout)) }
     }
 
@@ -128,7 +129,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
         // SAFETY: the caller gives the block up, and it was allocated with this layout.
         let keep = |block: Layout| with_list(block.size(), |list| unsafe { list.push(memory, block.size()) });
         if !block.is_some_and(keep) {
-            // SAFETY: see above.
+            // SAFETY: the inner allocator allocated the block with this same rounded layout.
             unsafe { self.0.dealloc(memory, block.unwrap_or(layout)) }
         }
     }
@@ -138,7 +139,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
         // SAFETY: the caller guarantees that the new size is valid with this alignment.
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         match (block_for(layout), block_for(new)) {
-            // SAFETY: see above.
+            // SAFETY: neither layout is rounded, so the caller's guarantees hold for the inner allocator.
             (None, None) => unsafe { self.0.realloc(memory, layout, size) },
             (old, new) if old == new => memory,
             // SAFETY: two live blocks do not overlap, and both have at least the bytes that are copied.
@@ -160,13 +161,13 @@ mod tests {
     use detcd_core::Rng;
     use std::{alloc::System, collections::BTreeMap, slice, sync::Mutex, thread};
 
-    /// Knows the layout of each block that it has handed out.
+    /// A test allocator that asserts that each block is freed with the layout it was allocated with.
     struct Strict(Mutex<BTreeMap<usize, Layout>>);
 
-    // SAFETY: it passes all calls on.
+    // SAFETY: all calls are forwarded to `System`.
     unsafe impl GlobalAlloc for Strict {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-            // SAFETY: see above.
+            // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
             let block = unsafe { System.alloc(layout) };
             self.0.lock().unwrap().insert(block.addr(), layout);
             block
@@ -174,7 +175,7 @@ mod tests {
 
         unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
             assert_eq!(self.0.lock().unwrap().remove(&block.addr()), Some(layout));
-            // SAFETY: see above.
+            // SAFETY: `System` allocated the block with this layout.
             unsafe { System.dealloc(block, layout) }
         }
     }

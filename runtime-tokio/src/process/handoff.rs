@@ -1,8 +1,9 @@
-//! Lets the WAL thread take a turn of the core when that saves a wake-up.
+//! Lets the WAL thread run a turn of the core when that saves a wake-up.
 //!
-//! A lone write passes from a reactor to the core, the WAL, the core and back to the reactor. Each change of threads costs
-//! about a tenth of its CPU time. So the WAL thread takes a turn itself while it is idle, and right after its fsync. While it
-//! waits for the disk, and for timers and peers, the consensus thread takes the turns: a slow disk delays no heartbeat.
+//! A lone write passes from a reactor to the core, the WAL, the core and back to the reactor. Each thread switch costs
+//! about a tenth of the write's CPU time. So the WAL thread polls the core's task itself when it is idle, and right
+//! after an fsync. The consensus thread polls it while the WAL thread is blocked, and for timers and peer messages, so
+//! a slow disk never delays a heartbeat.
 use crate::{Running, process::threads};
 use futures_util::task::AtomicWaker;
 use std::{
@@ -19,10 +20,10 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// The task that takes the turns of one member, and the two threads that poll it.
+/// Shares the core's task between the consensus thread and the WAL thread, either of which may poll it.
 #[derive(Default)]
 pub struct Handoff {
-    /// `None` before the task starts and after it ends.
+    /// The task that runs the core's turns. `None` before it starts and after it finishes.
     turns: Mutex<Option<Running<()>>>,
     consensus: AtomicWaker,
     wal_thread: OnceLock<Thread>,
@@ -33,14 +34,14 @@ pub struct Handoff {
 const BUSY: u8 = 0;
 /// The WAL thread is parked, or about to park.
 const IDLE: u8 = 1;
-/// The WAL thread polls the turns before it does anything that can block.
+/// The WAL thread must poll the core's task before it does anything that can block.
 const WANTED: u8 = 2;
 
-/// The job of the current thread.
+/// The current thread's role, which decides where its wake-ups of the core's task are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Other,
-    /// It is the consensus thread, or it polls the turns.
+    /// The consensus thread, or the WAL thread while it polls the core's task.
     Consensus,
     WalWriter,
 }
@@ -56,7 +57,8 @@ impl Wake for Handoff {
 
     fn wake_by_ref(self: &Arc<Self>) {
         match ROLE.get() {
-            // The writer wakes the core only to report a result, and then waits for the next write or for a timer.
+            // The WAL writer wakes the core only to report a result and then yields, so this thread can poll the core
+            // next.
             Role::WalWriter => self.wal_state.store(WANTED, SeqCst),
             Role::Other if self.wal_state.compare_exchange(IDLE, WANTED, SeqCst, SeqCst).is_ok() => {
                 self.wal_thread.get().expect("it has been idle").unpark();
@@ -85,7 +87,7 @@ impl Handoff {
         }));
     }
 
-    /// Starts the WAL thread. Its timers are those of the consensus thread.
+    /// Starts the WAL thread, which uses the consensus thread's timer driver.
     pub fn spawn_wal_writer(self: Arc<Self>, consensus: Handle, writer: Running<()>) -> io::Result<()> {
         thread::Builder::new().name("log-writer".to_string()).spawn(move || {
             let _timers = consensus.enter();
@@ -106,7 +108,7 @@ impl Handoff {
                 return self.consensus.wake();
             }
             if self.wal_state.compare_exchange(BUSY, IDLE, SeqCst, SeqCst).is_ok() {
-                // It never ends.
+                // The housekeeping future never completes.
                 let _ = tidy.as_mut().poll(&mut cx);
                 thread::park();
             }

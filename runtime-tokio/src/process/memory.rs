@@ -3,12 +3,12 @@ use std::sync::OnceLock;
 
 static ON_LIMIT: OnceLock<fn(u64)> = OnceLock::new();
 
-/// The program tunes its allocator in `tune`, which gets the memory limit if there is one.
+/// Registers the hook that tunes the binary's allocator. `tune` is called with the memory limit, if one is set.
 pub fn on_limit(tune: fn(u64)) {
     ON_LIMIT.set(tune).expect("a program says this once");
 }
 
-/// Tells the allocator about the limit.
+/// Passes the memory limit to the registered allocator hook, if any.
 pub fn conserve(limit: u64) {
     ON_LIMIT.get().inspect(|tune| tune(limit));
 }

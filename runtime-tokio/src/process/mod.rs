@@ -18,5 +18,5 @@ pub mod workers;
 
 use std::pin::Pin;
 
-/// A boxed future. The box compiles the code behind it once, with this crate, instead of with every caller.
+/// A boxed future. Type erasure lets its code be compiled once, in this crate, instead of in every caller.
 pub type Running<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -1,4 +1,4 @@
-//! bcrypt on blocking threads, as it is slow by design.
+//! Runs bcrypt on blocking threads, because it is slow by design.
 use bytes::Bytes;
 use std::{sync::Arc, thread};
 use tokio::{
@@ -18,7 +18,7 @@ impl Default for Hashers {
 }
 
 impl Hashers {
-    /// Returns `$2a$…`, the version that Go writes.
+    /// Hashes a password in the `$2a$` format, as Go's bcrypt does.
     pub async fn hash(&self, password: String, cost: u32) -> String {
         self.run(move || {
             let parts = bcrypt::hash_with_result(password, cost)
@@ -36,7 +36,8 @@ impl Hashers {
         .await
     }
 
-    /// The permit belongs to the blocking task: a cancelled caller does not free its core early.
+    /// Runs `work` on a blocking thread. The task owns the permit, so cancelling the caller does not release it while
+    /// bcrypt still runs.
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.0.clone().acquire_owned().await;
         let permit =

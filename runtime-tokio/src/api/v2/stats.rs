@@ -1,4 +1,4 @@
-//! `/v2/stats`: what this member has done.
+//! `/v2/stats`: this member's store, Raft and follower statistics.
 use super::{Api, plan::Operation};
 use crate::{
     process::clock::{rfc3339, wall_nanos},
@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Succeeded and failed requests of one kind.
+/// The success and failure counts of one kind of request.
 #[derive(Debug, Default)]
 struct Outcomes([Count; 2]);
 
@@ -21,7 +21,7 @@ impl Outcomes {
     }
 }
 
-/// Counters since the start.
+/// The counters that `/v2/stats/store` reports, since the member started.
 #[derive(Debug, Default)]
 pub struct Counts {
     gets: Outcomes,
@@ -166,7 +166,8 @@ impl Api {
         })
     }
 
-    /// The statistics of followers. Latencies are estimated from the histogram of the probes between members.
+    /// The JSON body of `/v2/stats/leader`. Follower latencies are estimated from the histogram of probe round-trip
+    /// times.
     fn follower_stats(&self, leader: MemberId) -> String {
         let followers = self.net.links().into_iter().map(|(id, link, _)| {
             let buckets = link.round_trip.buckets();

@@ -1,5 +1,5 @@
-//! Completes the expiry of directories. A lease deletes the key of its directory; what was below it is invisible from
-//! then on, and is removed here.
+//! Cleans up after expired v2 directories. Lease expiry deletes only the directory's own key. Its descendants (the
+//! "remnants") become invisible, and this task deletes them.
 use super::{
     Session,
     deletion::{self, Deletion},
@@ -18,18 +18,18 @@ use detcd_proto::{
 use std::time::Duration;
 use tokio::{task::yield_now, time::sleep};
 
-/// A follower waits this long for the leader to remove the remnants of a directory.
+/// How long a follower waits for the leader to delete an expired directory's descendants before it does so itself.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// The pause after an error.
+/// The delay before the sweep restarts after an error.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The scan yields to other tasks after this many records.
 const SLICE_RECORDS: usize = 1024;
 
-/// Removes the remnants of expired directories until the task is aborted.
+/// Deletes the descendants of expired directories until the task is aborted.
 pub async fn run(node: Session, counts: std::sync::Arc<Counts>) {
     node.ready().await;
     loop {
-        // After an error, the loop tries again: the member is stopping, has no leader, or is a learner.
+        // Errors are expected when the member is stopping, has no leader, or is a learner. Retry after a delay.
         watch(&node, &counts).await.ok();
         sleep(PAUSE).await;
     }
@@ -56,8 +56,8 @@ async fn watch(node: &Session, counts: &Counts) -> Result<(), ClientError> {
     }
 }
 
-/// Removes the nodes below an expired directory. `left_to_leader`: the wait for the leader is over for all expiries up to
-/// this revision.
+/// If `change` is an expiry, deletes the expired node's descendants. A follower has already waited `LEADER_WAIT` for
+/// all expiries up to `waited_revision`.
 async fn expire(
     node: &Session,
     counts: &Counts,
@@ -93,7 +93,7 @@ async fn remove(node: &Session, directory: Node) -> Result<(), ClientError> {
     deletion::remove_remnants(&as_root(node), Deletion::of(&directory, Action::Expire)).await
 }
 
-/// Removes the remnants of directories that expired while no member was watching.
+/// Deletes the descendants of directories that expired while no member was watching.
 async fn remove_all(node: &Session) -> Result<(), ClientError> {
     let mut rest = Path::default().range_below();
     loop {

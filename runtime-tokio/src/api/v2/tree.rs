@@ -1,5 +1,5 @@
-//! Finds nodes in one state of the keyspace. A node exists only if all directories above it do: what an expired
-//! directory leaves behind is invisible until it is removed.
+//! Looks up v2 nodes in the keyspace. A node exists only if all its ancestors do, so an expired directory's descendants
+//! are invisible even before they are deleted.
 use super::{
     error::{Error, Kind},
     node::Node,
@@ -11,7 +11,7 @@ pub fn node_at(keyspace: &Keyspace, path: &Path) -> Option<Node> {
     keyspace.get(&path.key(), 0).map(|record| Node::of_record(path.clone(), record))
 }
 
-/// The node, or etcd's error, which names the first element that is missing or no directory.
+/// Looks up a node. As in etcd, the error names the first path element that is missing or not a directory.
 pub fn find(keyspace: &Keyspace, path: &Path) -> Result<Node, Error> {
     if path.is_root() {
         return Ok(Node::root());
@@ -26,7 +26,7 @@ pub fn find(keyspace: &Keyspace, path: &Path) -> Result<Node, Error> {
     node_at(keyspace, path).ok_or_else(|| missing(path))
 }
 
-/// The topmost missing directory above a record. If there is one, the record is a remnant.
+/// The record's topmost missing ancestor. `Some` means that the record is left over from an expired directory.
 pub fn missing_above(keyspace: &Keyspace, record: &Record) -> Option<Path> {
     let path = Path::of_key(record.key())?;
     path.above().find(|above| keyspace.get(&above.key(), 0).is_none())

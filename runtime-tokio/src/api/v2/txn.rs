@@ -10,7 +10,7 @@ use detcd_proto::etcdserverpb::{
     request_op::Request,
 };
 
-/// The conditions under which a plan is still right when it is applied.
+/// Transaction comparisons that check, at apply time, the state on which a write was planned.
 #[derive(Debug, Default)]
 pub struct Guards(pub Vec<Compare>);
 
@@ -67,7 +67,7 @@ pub fn put(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-/// A deletion of a range, or of a single key if the end is empty.
+/// Builds a delete operation for a range, or for a single key if `range_end` is empty.
 pub fn delete((key, range_end): (Bytes, Bytes)) -> RequestOp {
     let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
     RequestOp { request: Some(Request::RequestDeleteRange(delete)) }

@@ -1,4 +1,4 @@
-//! `wait`: a watch on the keys of a node, its events as those of the v2 tree. A revision is one event.
+//! The v2 `wait` parameter: watches a node's keys and converts each revision into one v2 event.
 use super::{
     Api, Session,
     deletion::Deletion,
@@ -24,14 +24,14 @@ use hyper::body::Frame;
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 use tonic::body::Body;
 
-/// The pause between two looks at the latest state: an event can arrive just before its state is published.
+/// How often to poll the latest state. A watch event can arrive just before its state is published.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
-/// A worker converts the watch responses that have more events.
+/// Watch responses with more events than this are converted on a worker thread.
 const INLINE_EVENTS_MAX: usize = 256;
 
 impl Api {
-    /// Serves a GET with `wait`. The response begins at once, as in etcd. `caller`: the member, acting for a user who may
-    /// read the tree.
+    /// Serves a GET with `wait`. As in etcd, the response headers are sent immediately. `caller` is the session of a
+    /// user who may read the tree.
     pub async fn wait(
         &self,
         caller: &Session,
@@ -74,7 +74,8 @@ async fn watch(
     is_recursive: bool,
     start_revision: i64,
 ) -> Result<WatchReplies, ClientError> {
-    // The keys below a path continue it with a slash. The range includes a few neighbours, which are filtered out later.
+    // A descendant's key is the path followed by a slash. The range also covers some siblings, which are filtered out
+    // later.
     let (key, range_end) = match (path.is_root(), is_recursive) {
         (true, true) => path.below(),
         (false, true) => (path.key(), path.below().1),
@@ -94,7 +95,7 @@ pub async fn watch_range(node: &Session, create: WatchCreateRequest) -> Result<W
     if first.canceled { Err(ClientError::PermissionDenied) } else { Ok(replies) }
 }
 
-/// Counts as a watcher until it is dropped.
+/// Keeps the `watchers` gauge incremented until it is dropped.
 struct Watcher(Arc<Counts>);
 
 impl Watcher {
@@ -122,8 +123,8 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The next event. `None` after the only event, or if the history was compacted: the client learns that when it asks
-    /// again.
+    /// Returns the next event. `None` after a one-shot watch has fired, or if the history was compacted; the client's
+    /// next request gets the compaction error.
     async fn next(mut self) -> Option<(Bytes, Waiter)> {
         while !self.has_ended {
             if let Some(event) = self.events.pop_front() {
@@ -149,7 +150,8 @@ impl Waiter {
             || (self.is_recursive && path.is_within(&self.path) && !path.is_hidden_from(&self.path))
     }
 
-    /// The event of one revision, if there is one for this watcher. The outer `None`: the revision was compacted.
+    /// Converts one revision's changes into a v2 event. `Some(None)` if they do not concern this watcher; `None` if the
+    /// revision was compacted.
     async fn event(&mut self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
         let seen = changes.iter().filter(|change| {
             let path = change.kv.as_ref().and_then(|pair| Path::of_key(&pair.key));
@@ -170,7 +172,7 @@ impl Waiter {
         let update = state_at(&self.node, revision).await;
         update.view.keyspace.readable(revision).ok()?;
         let Some(deletion) = Deletion::at(&update.view.keyspace, revision) else {
-            // A lease has deleted the key.
+            // No deletion was recorded at this revision, so the key was deleted with its lease.
             let prev = before(deleted);
             let node = prev.clone().or_else(|| {
                 let path = Path::of_key(&deleted.kv.as_ref()?.key)?;
@@ -198,7 +200,7 @@ pub fn is_delete(change: &mvccpb::Event) -> bool {
     change.r#type == i32::from(EventType::Delete)
 }
 
-/// A state that contains this revision.
+/// Waits until the published state has reached `revision`.
 pub async fn state_at(node: &Session, revision: i64) -> Arc<StateUpdate> {
     loop {
         let update = node.latest();

@@ -1,5 +1,5 @@
-//! PUT, POST and DELETE of keys. A write is planned on the latest state, and planned again if its transaction finds that
-//! state changed.
+//! PUT, POST and DELETE on v2 keys, with optimistic concurrency: a write is planned on the latest state, and planned
+//! again if its transaction's comparisons fail.
 use super::{
     Api, Session,
     deletion::{self, Deletion},
@@ -34,7 +34,7 @@ fn operation(method: &Method, given: &Parameters) -> Operation {
 }
 
 impl Api {
-    /// Serves a write. `caller`: the member, acting for a user who may read the tree.
+    /// Serves a v2 write. `caller` is the session of a user who may read the tree.
     pub async fn write(
         &self,
         caller: &Session,
@@ -46,7 +46,7 @@ impl Api {
         let expires = given.ttl.map_or(0, node::expiry);
         let mut request = WriteRequest { path, given, kind, expires, lease: 0 };
         let deadline = Instant::now() + Duration::from_nanos(caller.config().request_timeout().0);
-        // The transactions of concurrent in-order writes conflict. The lock spares those of this member their retries.
+        // Concurrent in-order creates conflict with each other. Serializing them within this member avoids retries.
         let _turn = match kind {
             Operation::CreateInOrder => {
                 let turn = timeout_at(deadline, self.in_order.lock()).await;
@@ -56,14 +56,15 @@ impl Api {
         };
         let written = self.apply(caller, &mut request, deadline).await;
         self.counts.count(kind, written.is_ok());
-        // Each lease is made for one write of one node.
+        // A lease belongs to a single write of a single node, so it is unused once the node is replaced or the write
+        // fails.
         let unused = match &written {
             Ok(event) => event.prev.iter().find(|node| !node.is_foreign).map_or(0, |node| node.lease),
             Err(_) => request.lease,
         };
         if unused != 0 {
             let caller = caller.clone();
-            // If this fails, the lease expires without keys.
+            // If the revocation fails, the lease expires later, with no keys attached.
             tokio::spawn(async move { caller.lease_revoke(LeaseRevokeRequest { id: unused }).await });
         }
         let event = written?;
@@ -81,7 +82,8 @@ impl Api {
         request: &mut WriteRequest<'_>,
         deadline: Instant,
     ) -> Result<Event, Error> {
-        // A plan may rest on a stale state, because its transaction checks it. An error is returned only from a fresh state.
+        // Planning on a stale state is safe because the transaction validates it. Errors are not validated, so they
+        // must come from a fresh state.
         let mut is_fresh = false;
         let mut emptied = None;
         while Instant::now() < deadline {
@@ -92,7 +94,7 @@ impl Api {
                     super::read_tree(caller, false).await?;
                     is_fresh = true;
                 }
-                // Other clients have written below a file.
+                // The descendants are still there after the cleanup: other clients have written keys under a file node.
                 Err(PlanError::Remnants(path)) if emptied.as_ref() == Some(&path) => {
                     return Err(Error::new(Kind::NotDir, path.text(), update.view.keyspace.revision()));
                 }
@@ -113,14 +115,14 @@ impl Api {
                         None => caller.txn(plan.txn()).await,
                     };
                     if response.as_ref().is_err_and(|error| error.code() == Code::Unavailable) {
-                        // The write may still be applied, and then needs its lease.
+                        // The write may still be applied, so its lease must not be revoked.
                         request.lease = 0;
                     }
                     let response = response?;
                     if response.succeeded {
                         return Ok(event(plan, response));
                     }
-                    // The transaction was applied here, after the request arrived.
+                    // This member applied the failed transaction after the request arrived, so its state is now fresh.
                     is_fresh = true;
                 }
             }

@@ -1,4 +1,4 @@
-//! The server's log, and the end of a process that cannot continue.
+//! The server's logging, and the exit after a fatal error.
 mod queue;
 mod throttle;
 
@@ -11,11 +11,11 @@ use detcd_driver::{Fault, Level};
 use serde_json::Value as Json;
 use std::fmt;
 
-/// The name under which an event carries the fields of a [`Line`], as a JSON list of names and values: tracing knows the
-/// names of fields at compile time only.
+/// The `tracing` field that carries a [`Line`]'s dynamic fields as a JSON list of name-value pairs. `tracing` itself
+/// only supports field names known at compile time.
 pub const FIELDS: &str = "fields";
 
-/// Logs a fixed text. Text that a client or a peer can choose belongs in fields, with the macros of `tracing`.
+/// Logs a trusted message. Strings that a client or peer controls must be logged as `tracing` fields instead.
 pub fn log(level: Level, text: fmt::Arguments<'_>) {
     match level {
         Level::Debug => tracing::debug!("{text}"),

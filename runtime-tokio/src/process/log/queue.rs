@@ -1,5 +1,5 @@
-//! The queue between the threads that log and one output. A dedicated thread writes, so an output that blocks, such as a
-//! pipe without a reader, costs lines and never delays a request or a heartbeat.
+//! A bounded queue in front of a log output, drained by a dedicated thread. If the output blocks, like a pipe that is
+//! not read, lines are dropped instead of delaying requests or heartbeats.
 use std::{
     io,
     sync::{
@@ -10,21 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Bytes that wait for one output, besides the batch that is being written.
+/// Maximum bytes queued for one log output, not counting the batch that is being written.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// How long an exit waits for outputs that block.
+/// How long an exiting process waits for blocked log outputs.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Lines that are queued or being written, over all outputs.
+/// The number of log lines that are queued or being written, across all outputs.
 static UNWRITTEN: AtomicU64 = AtomicU64::new(0);
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-/// The lines that were dropped since the start, summed over all outputs.
+/// The number of log lines dropped since the process started, across all outputs.
 pub fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Waits until the queued lines are written, for a bounded time. Every exit of a process with a logger calls it.
+/// Waits up to `FLUSH_TIMEOUT` for the queued log lines to be written. A process with a logger must call this before it
+/// exits.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     while UNWRITTEN.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
@@ -32,17 +33,17 @@ pub fn flush() {
     }
 }
 
-/// A destination of lines. Its methods may block.
+/// A sink for log lines. Its methods may block.
 pub trait Output<L>: Send + 'static {
     fn write(&mut self, line: &L);
-    /// Reports that lines are missing at this position.
+    /// Reports that `dropped` lines were lost after the last line written.
     fn write_gap(&mut self, dropped: u64);
 }
 
 pub struct Queue<L>(Arc<(Mutex<Waiting<L>>, Condvar)>);
 
 struct Waiting<L> {
-    /// Each line with the number of lines that were dropped after it.
+    /// The queued lines, each with the number of lines that were dropped right after it.
     lines: Vec<(L, u64)>,
     bytes: usize,
 }
@@ -78,7 +79,8 @@ impl<L: Send + 'static> Queue<L> {
         std::mem::take(&mut waiting.lines)
     }
 
-    /// Never waits for the output. A full queue drops the line, unless it `is_fatal`: that line explains the exit.
+    /// Queues a line without blocking on the output. A full queue drops the line unless it `is_fatal`, because a fatal
+    /// line explains the exit.
     pub fn push(&self, line: L, bytes: usize, is_fatal: bool) {
         let (waiting, arrived) = &*self.0;
         let mut waiting = lock(waiting);
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{SyncSender, sync_channel};
 
-    /// Blocks until the test reads. A gap is an `Err`.
+    /// A test output that blocks until the test receives. It sends a gap as `Err(dropped)`.
     impl Output<u64> for SyncSender<Result<u64, u64>> {
         fn write(&mut self, line: &u64) {
             self.send(Ok(*line)).unwrap();

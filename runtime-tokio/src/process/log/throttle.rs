@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The lines that pass without a pause. etcd's logger passes as many in every second.
+/// The number of lines logged before throttling starts. etcd's logger allows this many per second.
 const BURST: u32 = 100;
 /// The time between two lines once the burst is used up.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub struct Throttle(Mutex<Bucket>);
 
 #[derive(Default)]
 struct Bucket {
-    /// When the whole burst is available again.
+    /// The time at which the token bucket is full again.
     full_at: Option<Instant>,
     suppressed: u64,
 }

@@ -1,4 +1,4 @@
-//! Samples which code uses the CPU: a signal after every 10 ms of CPU time records the stack of the running thread.
+//! A sampling CPU profiler: every 10 ms of CPU time, a signal handler records the running thread's stack.
 use super::{Samples, heap, probe};
 use std::{
     sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering},
@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// CPU time between two samples, as in Go.
 pub const INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of return addresses of a stack.
+/// Maximum number of frames in a sampled stack.
 const DEPTH: usize = 128;
-/// Samples between two collections; enough for 50 cores.
+/// The number of samples buffered per `COLLECT_INTERVAL`; enough for 50 busy cores.
 const SLOTS: usize = 512;
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -18,10 +18,10 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 static SLOT: [Slot; SLOTS] = [const { Slot::new() }; SLOTS];
 
-/// A stack on its way from the signal handler to the profile.
+/// A lock-free buffer that passes one stack from the signal handler to the collecting task.
 struct Slot {
     state: AtomicU8,
-    /// The return addresses, up to the first zero.
+    /// The stack's return addresses, zero-terminated unless the array is full.
     frames: [AtomicUsize; DEPTH],
 }
 
@@ -54,10 +54,11 @@ fn tick(instruction: usize) {
     }
     let mut frames = slot.frames.iter();
     let mut put = |address| frames.next().map(|frame| frame.store(address, Ordering::Relaxed)).is_some();
-    // A return address points behind its call. Adding one lets the interrupted instruction be resolved in the same way.
+    // A return address points just after its call instruction. Add one so that the interrupted instruction is
+    // symbolized in the same way.
     put(instruction + 1);
     let mut is_handler = true;
-    // Older C libraries cannot begin a stack walk in the middle of another one.
+    // Stack unwinding is not reentrant in older C libraries, and the heap profiler may be unwinding.
     if !heap::is_busy() {
         probe::walk(|address| {
             if is_handler {
@@ -83,7 +84,7 @@ impl Drop for TimerGuard {
     }
 }
 
-/// For each stack: the number of samples and their CPU time in nanoseconds.
+/// Profiles the CPU for `duration`. Returns each stack's sample count and CPU time in nanoseconds.
 pub async fn samples(time: Duration) -> Result<Samples, String> {
     let end = Instant::now().checked_add(time).ok_or("the time is too long")?;
     if IS_RUNNING.swap(true, Ordering::Acquire) {
