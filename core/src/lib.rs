@@ -45,6 +45,7 @@ pub mod meter;
 pub mod note;
 mod old_names;
 pub mod pacer;
+mod prefetch;
 pub mod query;
 pub mod quota;
 pub mod raft;

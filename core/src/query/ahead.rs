@@ -3,8 +3,8 @@
 //! Each record is a separate allocation, so a large range spends much of its time on cache misses. The CPU overlaps the
 //! misses of back-to-back loads.
 use super::encoded::SHARED_BYTES;
+use crate::prefetch::prefetch;
 use crate::store::Record;
-use core::hint::black_box;
 
 pub const BATCH: usize = 32;
 const LINE: usize = 64;
@@ -31,5 +31,5 @@ pub fn prefetch_values(records: &[&Record]) {
     all.iter_mut().zip(records).for_each(|(bytes, record)| *bytes = record.encoded_bytes());
     // Skip long values: responses share them instead of copying them.
     let short = all.into_iter().filter(|bytes| bytes.len() < SHARED_BYTES);
-    black_box(short.fold(0, |sum, bytes| sum ^ touch(bytes)));
+    prefetch(short.fold(0, |sum, bytes| sum ^ touch(bytes)));
 }

@@ -5,8 +5,9 @@ use super::{
     run::Run,
     tree::{Key, Probe},
 };
+use crate::prefetch::prefetch;
 use alloc::sync::Arc;
-use core::{cmp::Ordering, hint::black_box};
+use core::cmp::Ordering;
 
 /// An entry of the history, ordered by key, then by its first revision.
 #[derive(Clone, Debug)]
@@ -30,14 +31,14 @@ impl Key for ByKey {
     fn fetch(&self) {
         match self {
             ByKey::One(record) => record.fetch(),
-            ByKey::Run(run) => _ = black_box(Arc::strong_count(run)),
+            ByKey::Run(run) => prefetch(Arc::strong_count(run)),
         }
     }
     fn fetch_bytes(&self) {
         self.record().inspect(|record| record.prefetch_head());
     }
     fn touch(&self) {
-        black_box(self.record().is_some());
+        prefetch(self.record().is_some());
     }
 }
 
@@ -132,9 +133,6 @@ pub(super) struct ByRevision(pub Record);
 
 impl Key for ByRevision {
     type Head = ();
-    fn fetch(&self) {
-        self.0.fetch();
-    }
 }
 
 impl Ord for ByRevision {

@@ -3,10 +3,11 @@ use super::{
     cold::Block,
     head::{self, HOT_BYTES, Head, Meta, RowFacts, SharedKey},
 };
+use crate::prefetch::prefetch;
 use crate::{crc32c, meter, varint};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::{fmt, hint::black_box, ops::Range};
+use core::{fmt, ops::Range};
 use detcd_proto::mvccpb::KeyValue;
 use prost::encoding::encoded_len_varint;
 use triomphe::ThinArc;
@@ -134,10 +135,10 @@ impl Record {
         matches!(self.0, Body::Whole(_))
     }
 
-    /// Prefetches the reference count that a clone will increment.
+    /// Prefetches the start of the record's allocation, by reading its reference count or length.
     #[inline]
     pub(crate) fn fetch(&self) {
-        black_box(match &self.0 {
+        prefetch(match &self.0 {
             Body::Whole(whole) => whole.slice.len(),
             Body::Split(split) => Arc::strong_count(split),
             Body::Cold { block, .. } => Arc::strong_count(block),
@@ -148,7 +149,7 @@ impl Record {
     #[inline]
     pub(crate) fn fetch_cold(&self) {
         if let Body::Cold { block, at, nth } = &self.0 {
-            black_box((block.heads.bytes.get(usize::from(*at)).copied(), block.place(*nth)));
+            prefetch((block.heads.bytes.get(usize::from(*at)).copied(), block.place(*nth)));
         }
     }
 
@@ -165,7 +166,7 @@ impl Record {
     /// Prefetches the first byte of the header.
     #[inline]
     pub(super) fn prefetch_head(&self) {
-        black_box(
+        prefetch(
             match &self.0 {
                 Body::Whole(whole) => whole.slice.first(),
                 Body::Split(split) => split.head.first(),

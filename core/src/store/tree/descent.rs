@@ -7,7 +7,7 @@ use super::{
     Head, Key, Probe,
     node::{Branch, Leaf, LeafPosition, MOST, Node},
 };
-use core::hint::black_box;
+use crate::prefetch::prefetch;
 
 /// Array elements per CPU cache line: a key takes two words, a child three.
 pub(super) const KEYS_IN_LINE: usize = 4;
@@ -45,7 +45,7 @@ fn guess_cut<H: Head>(heads: &[H], skip: usize, bytes: &[u8]) -> usize {
 
 fn touch_heads<H: Head>(heads: &[H]) {
     for head in heads.iter().step_by(HEADS_IN_LINE).chain(heads.last()) {
-        black_box(*head);
+        prefetch(*head);
     }
 }
 
@@ -71,7 +71,7 @@ impl<K: Key, V> Node<K, V> {
             Node::Branch(branch) => {
                 touch_heads(&branch.heads);
                 for child in branch.children.iter().step_by(CHILDREN_IN_LINE) {
-                    black_box(child.measure.items);
+                    prefetch(child.measure.items);
                 }
             }
         }
@@ -128,7 +128,7 @@ impl<K: Key, V> Node<K, V> {
                 }
             }
             for (node, _) in &*searches {
-                black_box(node.width());
+                prefetch(node.width());
             }
             searches.iter().for_each(|(node, _)| node.touch_lists());
         }

@@ -216,7 +216,6 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         let keys = leaf.keys.iter().enumerate().skip(from).take(most);
         let visited = keys.len();
         meter::records(visited);
-        keys.clone().for_each(|(_, key)| key.fetch());
         let replacements: Vec<(usize, K)> =
             keys.filter_map(|(at, key)| Some((at, equal(key, &leaf.values[at])?))).collect();
         // Avoid copying a shared leaf if nothing in it is replaced.

@@ -4,7 +4,7 @@ use super::{
     descent::KEYS_IN_LINE,
     node::{Child, Measure, Node},
 };
-use core::hint::black_box;
+use crate::prefetch::prefetch;
 
 impl<K: Key, V> Node<K, V> {
     /// The right siblings of the leaf that holds the entry at `rank`. `entry_count` selects which entries the rank
@@ -38,11 +38,11 @@ impl<K: Key, V> Node<K, V> {
         });
         let leaves = &leaves[..needed.count()];
         for child in leaves {
-            black_box(child.node.width());
+            prefetch(child.node.width());
         }
         for child in leaves {
             if let Node::Leaf(leaf) = &*child.node {
-                black_box(leaf.values.get(..1).map(first_seen));
+                prefetch(leaf.values.get(..1).map(first_seen));
             }
         }
         for child in leaves {

@@ -10,7 +10,6 @@ use super::{
     search::{self, Before, Behind, Head},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
-use core::hint::black_box;
 
 /// The maximum number of entries in a leaf or children in a branch. Larger nodes make the tree shallower but cost more
 /// to copy.
@@ -87,27 +86,18 @@ impl<K: Key, V: Clone> Clone for Node<K, V> {
     /// A node is only cloned to be modified, so the copy's vectors get spare capacity.
     fn clone(&self) -> Self {
         match self {
-            Node::Leaf(leaf) => {
-                leaf.keys.iter().for_each(Key::fetch);
-                Node::Leaf(Leaf {
-                    skip: leaf.skip,
-                    heads: copy_with_spare(&leaf.heads),
-                    keys: copy_with_spare(&leaf.keys),
-                    values: copy_with_spare(&leaf.values),
-                })
-            }
-            Node::Branch(branch) => {
-                for child in &branch.children {
-                    // Prefetch the reference counts that cloning `children` increments.
-                    black_box(Arc::strong_count(&child.node));
-                }
-                Node::Branch(Branch {
-                    firsts: branch.firsts.clone(),
-                    skip: branch.skip,
-                    heads: branch.heads.clone(),
-                    children: copy_with_spare(&branch.children),
-                })
-            }
+            Node::Leaf(leaf) => Node::Leaf(Leaf {
+                skip: leaf.skip,
+                heads: copy_with_spare(&leaf.heads),
+                keys: copy_with_spare(&leaf.keys),
+                values: copy_with_spare(&leaf.values),
+            }),
+            Node::Branch(branch) => Node::Branch(Branch {
+                firsts: branch.firsts.clone(),
+                skip: branch.skip,
+                heads: branch.heads.clone(),
+                children: copy_with_spare(&branch.children),
+            }),
         }
     }
 }
@@ -211,7 +201,6 @@ impl<K: Key, V> Branch<K, V> {
     }
 
     fn change_firsts(&mut self, change: impl FnOnce(&mut Vec<K>)) {
-        self.firsts.iter().for_each(Key::fetch);
         let mut firsts = copy_with_spare(&self.firsts);
         change(&mut firsts);
         self.set_firsts(firsts);
@@ -225,7 +214,6 @@ impl<K: Key, V> Branch<K, V> {
         }
         let head = K::Head::of(first.bytes(), self.skip);
         self.heads = [&self.heads[..at], &[head], &self.heads[at..]].concat().into();
-        self.firsts.iter().for_each(Key::fetch);
         let (before, behind) = self.firsts.split_at(at);
         self.firsts = before.iter().cloned().chain([first]).chain(behind.iter().cloned()).collect();
     }

@@ -17,8 +17,7 @@ pub trait Key: Ord + Clone {
         &[]
     }
 
-    /// Prefetches the reference count, if any, that a clone will increment. The CPU overlaps the cache misses of plain
-    /// loads, but not of atomic increments.
+    /// Prefetches the allocation that the key points to, by reading its reference count.
     fn fetch(&self) {}
 
     /// Prefetches the start of the key's bytes.
