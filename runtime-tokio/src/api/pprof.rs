@@ -20,7 +20,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 /// The default duration of a CPU profile, as in Go.
 const CPU_TIME: Duration = Duration::from_secs(30);
 
-/// Maximum size of a request for names.
+/// Maximum body size of a `/debug/pprof/symbol` request.
 const NAMES_MAX: usize = 1 << 20;
 
 const CPU: Kind = Kind {
@@ -108,7 +108,7 @@ where
     }
 }
 
-/// A profile for download. `period`: the quantity between two samples.
+/// Encodes a profile as a file download. `period` is the sampling interval, in nanoseconds or bytes.
 async fn file(name: &str, kind: &'static Kind, mut samples: Samples, period: i64, time: Duration) -> Answer {
     samples.retain(|_, values| values.iter().any(|value| *value != 0));
     let times = (clock::wall_nanos(), u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
@@ -123,7 +123,7 @@ async fn file(name: &str, kind: &'static Kind, mut samples: Samples, period: i64
     answer
 }
 
-/// The names of functions at addresses like `0x1f+0x2e`, from the body or the query.
+/// Resolves addresses like `0x1f+0x2e`, from the body or the query, to function names.
 async fn symbols<B>(request: Request<B>, query: &str) -> Answer
 where
     B: hyper::body::Body,
@@ -138,7 +138,7 @@ where
     });
     let addresses: Vec<usize> = addresses.collect();
     let lines = spawn_blocking(move || {
-        // The number only says whether there are names at all.
+        // `num_symbols` only tells pprof whether any symbols are available.
         let mut lines = "num_symbols: 1\n".to_string();
         for address in addresses {
             if let Some(frame) = encode::frames(address).pop() {

@@ -1,5 +1,5 @@
-//! In-process calls of the gRPC services, as frames without a connection. Checks, limits and counts apply as on the
-//! network.
+//! In-process calls to the gRPC services, made of gRPC frames without a connection. The same checks, limits and metrics
+//! apply as to network calls.
 use crate::{
     api::grpc::Services,
     observe::GatewayClient,
@@ -19,7 +19,7 @@ use std::{
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
-/// One uncompressed message with its header.
+/// Prepends the gRPC frame header to an uncompressed message.
 pub fn frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEAD + message.len());
     frame.put_u8(0);
@@ -29,7 +29,7 @@ pub fn frame(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Starts a call; `body` has its framed requests. `caller`: the client's address.
+/// Starts an in-process gRPC call. `body` holds the framed requests.
 pub async fn call<B>(
     services: &Services,
     caller: Option<IpAddr>,
@@ -66,28 +66,28 @@ fn refused(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// The next bytes of an encoded message.
+/// A fragment of a protobuf-encoded response message.
 pub struct Part {
     pub bytes: Bytes,
-    /// The bytes of the message that follow.
+    /// The number of message bytes that follow this part.
     pub missing: usize,
 }
 
 const PART_BYTES: usize = 64 << 10;
 
-/// The responses, still encoded.
+/// A call's stream of protobuf-encoded responses.
 pub struct Replies {
     body: Body,
-    /// The rest of the current chunk.
+    /// The unconsumed bytes of the current body chunk.
     data: Bytes,
-    /// The received header of the current message. `missing` counts once the header is complete.
+    /// The frame header bytes received so far. `bytes_remaining` is valid only once the header is complete.
     head: Vec<u8>,
     missing: usize,
     ended: bool,
 }
 
 impl Replies {
-    /// The next part; `None` after a successful end. An error is the last item.
+    /// Returns the next message part, or `None` once the call has succeeded. An error ends the stream.
     pub async fn next(&mut self) -> Option<Result<Part, Status>> {
         poll_fn(|context| self.poll_next(context)).await
     }
@@ -120,7 +120,7 @@ impl Replies {
         }
     }
 
-    /// The services do not compress in-process calls, so the flag byte is zero.
+    /// Takes the next message part from `data`. Ignores the compression flag: in-process calls are never compressed.
     fn take_part(&mut self) -> Option<Part> {
         if self.head.len() < HEAD {
             self.head.extend(self.data.split_to(self.data.len().min(HEAD - self.head.len())));

@@ -1,4 +1,4 @@
-//! Errors in the JSON of grpc-gateway.
+//! Error responses in grpc-gateway's JSON format.
 use super::json;
 use crate::protocol::response;
 use bytes::Bytes;

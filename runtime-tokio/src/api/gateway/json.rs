@@ -6,7 +6,7 @@ use prost_reflect::{
 use serde_json::{Deserializer, Serializer};
 use std::mem;
 
-/// Encodes the first JSON value of a request and ignores what follows it. An error is the text for the client.
+/// Converts the first JSON value of a request to protobuf, ignoring trailing data. The error string goes to the client.
 pub fn to_wire(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, String> {
     let mut json = Deserializer::from_slice(json);
     // Unknown fields are ignored, so that newer clients work with older servers.
@@ -49,7 +49,8 @@ pub fn escape_markup(json: Vec<u8>) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Maximum size of a JSON object. Parsed, a value takes many times its bytes.
+/// Size limits of a JSON object. The value count is limited too, because a parsed value is many times larger than its
+/// text.
 #[derive(Clone, Copy, Debug)]
 pub struct SizeMax {
     pub bytes: usize,
@@ -60,16 +61,16 @@ pub struct SizeMax {
 #[derive(Debug, Default)]
 pub struct Objects {
     waiting: Vec<u8>,
-    /// The number of values that have begun in the current object.
+    /// The number of JSON values seen so far in the current object.
     values: usize,
-    /// Bytes of `waiting` already scanned.
+    /// The number of bytes of `buffer` already scanned.
     seen: usize,
     depth: usize,
     in_string: bool,
     escaped: bool,
 }
 
-/// The stream continues with something other than an object, or with one that is too long.
+/// Error: the next JSON value in the stream is not an object, or exceeds the size limits.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NoObject;
 
@@ -88,7 +89,8 @@ impl Objects {
         self.waiting
     }
 
-    /// The next complete object of at most this size. Checks braces and strings only.
+    /// Returns the next complete object within the limits `max`. Tracks only braces and strings; does not validate the
+    /// JSON.
     pub fn next(&mut self, max: SizeMax) -> Result<Option<Vec<u8>>, NoObject> {
         if self.depth == 0 {
             let blanks = self.waiting.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
@@ -101,7 +103,7 @@ impl Objects {
         }
         loop {
             if self.in_string && !self.escaped {
-                // Large requests consist mostly of long strings.
+                // Fast path: skip to the next quote or backslash. Large requests consist mostly of long strings.
                 let rest = &self.waiting[self.seen..];
                 self.seen += rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).unwrap_or(rest.len());
             }

@@ -4,9 +4,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::{net::IpAddr, time::Duration};
 use tonic::Status;
 
-/// Prefix for permanent HTTP headers.
+/// The metadata key prefix under which grpc-gateway forwards `PERMANENT_HEADERS`.
 const FROM_HTTP: &str = "grpcgateway-";
-/// Clients prefix metadata for the service with this.
+/// An HTTP header with this prefix becomes gRPC metadata, with the prefix stripped.
 const FOR_GRPC: &str = "grpc-metadata-";
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -39,7 +39,7 @@ const STANDARD: [&str; 24] = [
     "warning",
 ];
 
-/// The gRPC metadata for the headers of a request. `caller`: the client's address.
+/// Converts a request's HTTP headers to gRPC metadata.
 pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
@@ -49,7 +49,7 @@ pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
         let mapped = match name.as_str().strip_prefix(FOR_GRPC) {
             Some(rest) if is_grpcs_own(rest) => continue,
             Some(rest) => HeaderName::try_from(rest),
-            // Go's server keeps the host apart from the other headers.
+            // `Host` is skipped because Go's server removes it from the header map.
             None if name == header::HOST || !STANDARD.contains(&name.as_str()) => continue,
             None => HeaderName::try_from(format!("{FROM_HTTP}{name}")),
         };
@@ -71,7 +71,7 @@ pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
     metadata
 }
 
-/// Clients cannot set headers of the protocol itself.
+/// Whether gRPC or HTTP reserves this header name, so that clients cannot set it as metadata.
 fn is_grpcs_own(name: &str) -> bool {
     matches!(name, "content-type" | "te" | "user-agent" | "connection" | "transfer-encoding" | "upgrade")
         || name.starts_with("grpc-")

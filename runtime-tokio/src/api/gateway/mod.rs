@@ -1,5 +1,5 @@
-//! The JSON gateway: every call of the client API as a POST. It has no code per call: [`routes`] maps paths to methods,
-//! descriptors convert the messages, and the gRPC services answer.
+//! The JSON gateway: serves the client API over HTTP POST. There is no per-method code: [`routes`] maps paths to
+//! methods, protobuf descriptors drive the conversion, and the gRPC services handle the call.
 mod call;
 mod error;
 pub mod json;
@@ -35,13 +35,13 @@ const OLD_ROOT: &str = "/v3beta/";
 /// Maximum ratio of JSON to protobuf size: base64 with every character escaped.
 const JSON_EXPANSION: usize = 8;
 
-/// Values in a JSON request that are always accepted, and how many more for each operation that a transaction may have.
+/// A request may contain `JSON_VALUES_BASE` JSON values, plus `JSON_VALUES_PER_TXN_OP` times `--max-txn-ops`.
 const VALUES: usize = 128 * 1024;
 const VALUES_OF_OPERATION: usize = 16;
 
-/// A longer response is sent while it is converted, without `Content-Length`.
+/// A response longer than this is streamed during its conversion, without `Content-Length`.
 const BUFFERED_BYTES: usize = 64 << 10;
-/// The copies of a request between its JSON and its log entry.
+/// How many copies of a request exist on the way from JSON to log entry. Admission charges memory for each copy.
 const REQUEST_COPIES: u64 = 3;
 
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
@@ -58,12 +58,12 @@ pub fn path(uri_path: &str) -> Option<String> {
     }
 }
 
-/// Whether this is the root of the gateway without its slash.
+/// Whether `path` is the gateway's root without the trailing slash, `/v3`.
 pub fn is_subtree(path: &str) -> bool {
     ROOT.strip_suffix('/') == Some(path)
 }
 
-/// Answers a request. `path` is the result of [`path`].
+/// Serves a gateway request. `path` is the canonical path that [`path`] returned.
 pub async fn answer<B: RequestBody>(
     services: &Services,
     caller: Option<IpAddr>,
@@ -84,7 +84,8 @@ pub async fn answer<B: RequestBody>(
     }
 }
 
-/// grpc-gateway honours a method override only in forms. Other methods than POST are not supported.
+/// Whether the effective method is POST, the only supported method. As in grpc-gateway, `X-HTTP-Method-Override`
+/// applies only to forms.
 fn is_post<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     let form = || {
@@ -142,7 +143,8 @@ async fn start_call<B: RequestBody>(
     Ok(with_inner_type(typed(StatusCode::OK, unary(slices?).await?)))
 }
 
-/// The final status decides whether a call succeeded. After the beginning of a long response, a failure breaks the connection.
+/// Builds the body of a unary response. A short response is buffered, because only the final gRPC status shows success.
+/// A long response is streamed, and a later failure aborts the connection.
 async fn unary(mut slices: Slices) -> Result<Body, Status> {
     let mut json = Vec::new();
     while json.len() < BUFFERED_BYTES {
@@ -185,7 +187,7 @@ async fn first<B: RequestBody>(
     }
 }
 
-/// Waits for the first message, as the HTTP status depends on it.
+/// Builds a streaming response. Waits for the first message, because the HTTP status depends on it.
 async fn stream(replies: Result<Slices, Status>) -> Response<Body> {
     let first = match replies {
         Ok(mut replies) => match replies.next().await {

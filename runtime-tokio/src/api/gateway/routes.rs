@@ -1,6 +1,6 @@
 //! The gateway's paths.
 
-/// Path, service and method. Three lease calls have an older second path.
+/// The HTTP path, gRPC service and method of each route. Three lease methods also have a legacy path.
 pub const ROUTES: &[(&str, &str, &str)] = &[
     ("/v3/kv/range", "etcdserverpb.KV", "Range"),
     ("/v3/kv/put", "etcdserverpb.KV", "Put"),

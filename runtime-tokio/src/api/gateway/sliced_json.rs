@@ -1,4 +1,4 @@
-//! Converts responses to JSON while they arrive, field by field, so that a large response never is in memory as a whole.
+//! Converts responses to JSON incrementally, field by field, so that a large response is never fully in memory.
 use super::{
     call::{Part, Replies},
     json,
@@ -13,13 +13,13 @@ use tonic::Status;
 /// Messages up to this length are converted in one piece, on the serving thread.
 const SLICE_BYTES: usize = 16 * 1024;
 
-/// The next bytes of a response as JSON. They end between two values.
+/// A fragment of a response's JSON. It never ends within a scalar value.
 pub struct Slice {
     pub json: Vec<u8>,
     pub is_last: bool,
 }
 
-/// An error is the last item.
+/// A stream of JSON fragments. An error ends the stream.
 pub type Slices = BoxStream<'static, Result<Slice, Status>>;
 
 pub fn convert(message: MessageDescriptor, replies: Replies) -> Slices {
@@ -35,16 +35,16 @@ pub fn convert(message: MessageDescriptor, replies: Replies) -> Slices {
 
 struct Writer {
     message: MessageDescriptor,
-    /// The bytes that have arrived and are not converted.
+    /// Protobuf bytes that are not converted yet.
     wire: BytesMut,
-    /// The large messages that have begun, the innermost last.
+    /// The stack of partly converted large messages, innermost last.
     open: Vec<Open>,
 }
 
 struct Open {
     message: MessageDescriptor,
     missing: usize,
-    /// The number of its last field, and whether that is a list.
+    /// The number of the last field written, and whether that field is repeated.
     last: Option<(u32, bool)>,
 }
 
@@ -69,13 +69,14 @@ impl Writer {
         }
         while self.write_field(&mut json)? {}
         if part.missing == 0 {
-            // An idle watch keeps no buffer.
+            // Free the buffer, so that an idle watch does not hold it.
             self.wire = BytesMut::new();
         }
         Ok(json)
     }
 
-    /// False if more bytes are needed. Relies on what the member's encoders do: the entries of a list follow each other.
+    /// Converts one field to JSON; returns false if more input is needed. Assumes that the elements of a repeated field
+    /// are contiguous, as this server encodes them.
     fn write_field(&mut self, json: &mut Vec<u8>) -> Result<bool, String> {
         let Some(open) = self.open.last_mut() else { return Ok(false) };
         let end_of_list = open.last.is_some_and(|(_, is_list)| is_list).then_some(b']');
@@ -114,7 +115,7 @@ impl Writer {
     }
 }
 
-/// The number of the first field, the bytes before its content, and the length of that. A number has no content.
+/// Returns the first field's number, header length and payload length. A numeric field counts entirely as header.
 fn first_field(wire: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = wire;
     let (number, kind) = decode_key(&mut rest).ok()?;

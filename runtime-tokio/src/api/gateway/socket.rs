@@ -1,5 +1,5 @@
-//! The gateway over a WebSocket, for browsers, which cannot stream requests over HTTP. Each incoming message is a JSON
-//! object of the request, each line of the response an outgoing one.
+//! The gateway over a WebSocket, for browsers, which cannot stream requests over HTTP. Each incoming message is one
+//! JSON request object, and each response line becomes an outgoing message.
 use super::{JSON_EXPANSION, answer};
 use crate::{
     api::grpc::Services,
@@ -28,7 +28,7 @@ use tokio_tungstenite::{
 };
 use tonic::body::Body;
 
-/// Messages buffered for the call. Each can be large.
+/// Maximum number of WebSocket messages queued for the call. Kept low because a message can be large.
 const BUFFERED_MAX: usize = 1;
 
 /// The sub-protocol in which a browser can pass a token.
@@ -83,7 +83,7 @@ pub fn open(
     response
 }
 
-/// The token in the sub-protocols `Bearer, <token>`.
+/// Extracts the token from `Sec-WebSocket-Protocol: Bearer, <token>`.
 fn protocol_token(headers: &HeaderMap) -> Option<&str> {
     let protocol = headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     Some(protocol.strip_prefix(BEARER)?.strip_prefix(',')?.trim())
@@ -94,7 +94,7 @@ fn cookie_token(headers: &HeaderMap) -> Option<&str> {
     cookies.flat_map(|value| value.split(';')).find_map(|cookie| cookie.trim().strip_prefix("token="))
 }
 
-/// The headers that are passed to the call.
+/// Selects the headers of the upgrade request that are forwarded to the gateway call.
 fn inner_headers(headers: &HeaderMap) -> HeaderMap {
     let mut inner = HeaderMap::new();
     for name in [header::HOST, header::ORIGIN, header::REFERER] {
@@ -160,7 +160,7 @@ async fn send(
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         waiting.extend_from_slice(&data);
-        // No frame has parts of two lines.
+        // A body frame never spans two lines, so only its last byte needs checking.
         if data.ends_with(b"\n") {
             line(&std::mem::take(&mut waiting), replies).await?;
         }
@@ -173,7 +173,7 @@ async fn line(line: &[u8], replies: &mut (impl Sink<Message, Error = Error> + Un
     if text.is_empty() { Ok(()) } else { replies.send(Message::text(text.into_owned())).await }
 }
 
-/// The received messages as a request body.
+/// Presents incoming WebSocket messages as an HTTP request body.
 struct Frames(mpsc::Receiver<Bytes>);
 
 impl HttpBody for Frames {

@@ -26,8 +26,8 @@ impl<B> RequestBody for B where
 {
 }
 
-/// Sends each JSON object of the request body as soon as it is complete. An invalid object is logged and ends the request
-/// half without an error to the client, as in etcd.
+/// A request body that converts each JSON object to a gRPC frame as soon as it is complete. As in etcd, an invalid
+/// object is logged and half-closes the stream, without an error to the client.
 pub struct Requests<B> {
     body: B,
     message: MessageDescriptor,
@@ -85,7 +85,8 @@ impl<B: RequestBody> Body for Requests<B> {
     }
 }
 
-/// Responses as lines of JSON. An error is the last line; within a line, it breaks the connection.
+/// Formats responses as newline-delimited JSON. An error between responses becomes the last line; an error within a
+/// response aborts the connection.
 pub fn lines(
     slices: impl Stream<Item = Result<Slice, Status>>,
 ) -> impl Stream<Item = Result<Frame<Bytes>, Status>> {

@@ -14,7 +14,7 @@ const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 const LEARNER_CALLS: [&str; 3] =
     ["/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot"];
 
-/// With the gate `LearnerReads` it serves these, too. It refuses a transaction that writes.
+/// Additional calls that a learner serves with the `LearnerReads` feature gate. Write transactions are still rejected.
 const READER_CALLS: [&str; 9] = [
     "/etcdserverpb.KV/RangeStream",
     "/etcdserverpb.KV/Txn",
@@ -27,8 +27,7 @@ const READER_CALLS: [&str; 9] = [
     "/v3electionpb.Election/Observe",
 ];
 
-/// Rejects calls that a learner cannot serve, and returns the API version that the client sent. `path`: service and
-/// method.
+/// Rejects calls that a learner cannot serve, and returns the client's API version. `path` is `/service/method`.
 pub fn check<'a>(
     node: &Node<Tokio>,
     path: &str,
@@ -48,15 +47,16 @@ pub fn wants_leader(headers: &HeaderMap) -> bool {
     headers.get(HAS_LEADER).is_some_and(|value| value == "true")
 }
 
-/// The common name in a client's verified certificate, an extension of its requests.
+/// A request extension: the common name in the client's verified certificate.
 #[derive(Clone, Debug)]
 pub struct CommonName(pub Arc<str>);
 
-/// Maximum length of a token, more than any member issues. A stream holds its token until it ends.
+/// Maximum length of an auth token, longer than any issued token. Bounds memory, as a stream keeps its token while
+/// open.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// The credentials of a call. A token that is not text counts as an unknown one, and so does a long one.
-/// A JSON gateway in front of this member shows its own certificate, so the name in it is not the user's.
+/// Extracts a call's credentials. A non-ASCII or oversized token counts as an unknown token. The common name is ignored
+/// for calls via a JSON gateway, because the certificate is the gateway's, not the user's.
 pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
     let token = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
     let text = |token: &HeaderValue| {

@@ -1,7 +1,7 @@
-//! A call that has passed the checks, and the ways to run its handler.
+//! A gRPC call that has passed admission, with adapters that run its unary or streaming handler.
 //!
-//! A handler takes the [`Api`] and a request, and returns a message or a stream of messages. tonic decodes and encodes them
-//! ([`front`]), except in the frequent calls and for unary responses ([`large`]).
+//! A handler takes the [`Api`] and a request, and returns a message or a stream of messages. tonic decodes and encodes
+//! them ([`front`]), except for hot-path calls and unary responses ([`large`]).
 use super::{
     Api,
     front::{self, BoundedRequest},
@@ -17,7 +17,7 @@ use prost::Message;
 use std::mem::take;
 use tonic::{Request, Response, Status, Streaming, body::Body, codec::Codec as _, metadata::MetadataMap};
 
-/// A handler that calls this method of the member, for the user of the request.
+/// Builds a handler that calls the given `Node` method as the request's user.
 macro_rules! node {
     ($method:ident) => {
         |api, request| {
@@ -30,13 +30,14 @@ pub(super) use node;
 
 pub struct Admitted<'a> {
     pub api: &'a Api,
-    /// Boxed, because each future that passes the call on has room for it.
+    /// The request's URI, headers and extensions. Boxed, or they would enlarge every future that the call passes
+    /// through.
     pub head: Box<Parts>,
     pub body: RequestBody,
 }
 
 pub enum RequestBody {
-    /// The request of a unary call of the KV service, read to its end and decompressed.
+    /// The body of a unary KV call, fully read and decompressed.
     Collected(Bytes),
     Unread(Body),
 }
@@ -51,12 +52,12 @@ impl RequestBody {
 }
 
 pub enum Answer {
-    /// The only message of a successful call, with its header.
+    /// The single response message of a successful call, including its frame header.
     Message(Bytes),
     Response(http::Response<Body>),
 }
 
-/// A call that tonic serves. The box keeps the future of the frequent calls small.
+/// The future of a call that tonic serves. Boxed, so that it does not enlarge the future of hot-path calls.
 pub type Boxed<'a> = BoxFuture<'a, Result<Answer, Status>>;
 
 fn boxed<'a>(response: impl Future<Output = http::Response<Body>> + Send + 'a) -> Boxed<'a> {
@@ -76,7 +77,8 @@ impl<'a> Admitted<'a> {
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
         let api = self.api;
-        // tonic would encode on this thread. It gets an empty message, and passes the frame on as an extension.
+        // tonic would encode the response on this thread. Give it an empty message, and pass the real frame in a
+        // response extension.
         let handler = move |request| async move {
             let mut response = Response::new(());
             response.extensions_mut().insert(large::frame(handler(api, request).await?).await?);
@@ -96,7 +98,8 @@ impl<'a> Admitted<'a> {
         F: Future<Output = Result<S, Status>> + Send + 'a,
     {
         let api = self.api;
-        // These two hold a view, and pieces ahead of their client. The others wait for events.
+        // RangeStream and Snapshot pin a view and buffer chunks ahead of the client. Other streams only wait for
+        // events.
         let holds = match self.path().rsplit('/').next() {
             Some("RangeStream") => 2 * api.node.config().max_request_bytes,
             Some("Snapshot") => api.node.config().limits.range_slice_bytes,
@@ -124,7 +127,7 @@ impl<'a> Admitted<'a> {
         boxed(front::streaming(self.bounded(), move |request| handler(api, request).map_ok(Response::new)))
     }
 
-    /// Like [`Admitted::unary`], but without a box and tonic's buffers if the request can be decoded in place.
+    /// Like [`Self::unary`], but avoids the boxed future and tonic's buffers if the request can be decoded in place.
     #[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
     pub fn direct<Q, A, F>(
         mut self,
@@ -142,8 +145,8 @@ impl<'a> Admitted<'a> {
         }
     }
 
-    /// Decodes a collected request without copying its keys and values. `None` unless the body is exactly one valid,
-    /// uncompressed message; the call is then unchanged, and tonic has the error for it.
+    /// Decodes a fully read request without copying its keys and values. Returns `None` unless the body is exactly one
+    /// valid, uncompressed message; the call is then left intact for tonic to report the error.
     pub fn take_message<Q: Message + Default>(&mut self) -> Option<Request<Q>> {
         let RequestBody::Collected(frame) = &self.body else { return None };
         let message = Q::decode(frames::message(frame)?).ok()?;
@@ -151,12 +154,12 @@ impl<'a> Admitted<'a> {
         Some(Request::from_parts(metadata, take(&mut self.head.extensions), message))
     }
 
-    /// Releases the buffers of the request before the call waits.
+    /// Drops the request's buffers, so that they are not held while the handler waits.
     pub fn into_api(self) -> &'a Api {
         self.api
     }
 
-    /// The requests of a plain or gzip stream, for a handler that encodes its responses itself.
+    /// Returns the decoded request stream (uncompressed or gzip), for a handler that encodes its own responses.
     pub fn into_messages<Q: Message + Default + 'static>(self) -> Request<Streaming<Q>> {
         let BoundedRequest { request, bytes_max } = self.bounded();
         let decoder = Codec::<(), Q>::default().decoder();

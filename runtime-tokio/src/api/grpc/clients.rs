@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_clients_have_the_methods_and_messages_of_the_descriptors() {
-        // The path is exact. Rust's names differ from the declared ones in case and underscores.
+        // Compare paths exactly, but names without case and underscores, in which Rust and protobuf differ.
         let normalized = |row: &str| {
             let (path, names) = row.split_once(' ').unwrap();
             let names = names.split_whitespace().map(|name| name.replace('_', "").to_lowercase());

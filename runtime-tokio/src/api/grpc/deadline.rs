@@ -14,10 +14,10 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tonic::{Status, body::Body};
 
 pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// Eight digits and a unit.
+/// Maximum length of a `grpc-timeout` value: eight digits and a unit.
 const TEXT_MAX: usize = 9;
 
-/// Parses the deadline. Errors have the texts of grpc-go.
+/// Parses `grpc-timeout` into a deadline. Error messages match grpc-go.
 pub fn parse(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
     let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
@@ -50,7 +50,7 @@ pub fn duration(text: &str) -> Option<Duration> {
     })
 }
 
-/// Drops the call at its deadline and answers DeadlineExceeded. A proposal that the call already made may still commit.
+/// Drops the call at its deadline and returns DeadlineExceeded. A proposal that the call already made may still commit.
 pub async fn limit<T>(
     deadline: Option<Instant>,
     call: impl Future<Output = Result<T, Status>>,
@@ -62,7 +62,8 @@ pub async fn limit<T>(
     timeout_at(deadline, call).await.unwrap_or_else(|_| Err(too_late()))
 }
 
-/// Cuts the stream of a response at the deadline: with a status, or with a reset if the client does not read.
+/// Terminates a response stream at the deadline: with DeadlineExceeded, or with a stream reset if the client is not
+/// reading.
 pub fn limit_stream(deadline: Option<Instant>, response: Response<Body>) -> Response<Body> {
     let Some(deadline) = deadline else { return response };
     response.map(|body| {
@@ -79,7 +80,7 @@ fn too_late() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// A response stream that the deadline cuts.
+/// A response body that ends with DeadlineExceeded at the deadline.
 struct DeadlineBody {
     body: Body,
     deadline: Pin<Box<Sleep>>,

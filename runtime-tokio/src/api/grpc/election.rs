@@ -1,4 +1,4 @@
-//! The calls of the Election service that wait.
+//! The Election service's blocking calls: Campaign and Observe.
 use super::{
     Api, status,
     stream::{BUFFERED_MAX, ReplySender, ReplyStream, stream_from},

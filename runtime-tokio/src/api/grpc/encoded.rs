@@ -1,4 +1,4 @@
-//! Responses that a handler has encoded itself. tonic's codec would copy each message into a buffer of its own.
+//! Pre-encoded gRPC responses. They bypass tonic's codec, which would copy each message into its buffer.
 use super::status;
 use crate::{
     Running, Tokio,
@@ -23,14 +23,14 @@ use tonic::{Status, body::Body, metadata::GRPC_CONTENT_TYPE};
 
 pub const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// Whether the client takes uncompressed responses, which can be encoded without tonic.
+/// Whether the request has no `grpc-encoding`. Its responses are then uncompressed, and can bypass tonic.
 pub fn is_plain(request: &HeaderMap) -> bool {
     !request.contains_key(ENCODING)
 }
 
-/// A successful response. `body` has the messages with their headers, then the trailers.
+/// Builds a successful gRPC response. `body` yields the framed messages, then the trailers.
 pub fn response(body: Body) -> Response<Body> {
-    // A copy takes less time than a new map, which hashes each name.
+    // Cloning a header map is faster than building one, which hashes each name.
     static HEADERS: LazyLock<HeaderMap> =
         LazyLock::new(|| HeaderMap::from_iter([(CONTENT_TYPE, GRPC_CONTENT_TYPE)]));
     let mut response = Response::new(body);
@@ -63,11 +63,11 @@ pub fn range(node: Node<Tokio>, mut answer: EncodedRange) -> Result<Body, Status
     Ok(Body::new(Chunks { begin: Some(begin.into()), ready, reading, ended: false }))
 }
 
-/// Shorter responses are sent as one chunk.
+/// Responses up to this length are copied into a single chunk.
 const SMALL_BYTES: usize = 4096;
 
 struct Read(Running<Result<Piece, ClientError>>);
-/// The next chunks, and the read that follows them.
+/// A batch of encoded range chunks, and the pending read of the next batch.
 type Piece = (Vec<Bytes>, Option<Read>);
 
 fn read(node: Node<Tokio>, unread: Unread) -> Read {
@@ -77,11 +77,11 @@ fn read(node: Node<Tokio>, unread: Unread) -> Read {
     }))
 }
 
-/// One message in several chunks, then the trailers.
+/// The body of a range response: one message in several chunks, then the trailers.
 struct Chunks {
     begin: Option<Bytes>,
     ready: VecDeque<Bytes>,
-    /// Starts when `ready` is empty, so a client that does not read holds one slice.
+    /// The read of the next batch. Polled only once `ready_chunks` is empty, so a stalled client holds just one batch.
     reading: Option<Read>,
     ended: bool,
 }

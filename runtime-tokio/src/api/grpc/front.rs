@@ -1,5 +1,6 @@
-//! Serves a call with tonic's codec and compression: [`unary`], [`server_streaming`] and [`streaming`]. [`Front`] gives a
-//! process without a member, such as a proxy, the checks, limits, deadlines and metrics of a member.
+//! Serves a call with tonic's codec and compression: [`unary`], [`server_streaming`] and [`streaming`].
+//! [`GrpcFrontend`] applies a member's checks, limits, deadlines and metrics in a process that is not a member, such as
+//! a proxy.
 use super::{
     deadline, head,
     limit::{self, LimitedBody},
@@ -81,7 +82,7 @@ pub struct BoundedRequest {
     pub(super) bytes_max: usize,
 }
 
-/// For a request that has passed [`Front::serve`].
+/// Panics unless the request came through [`GrpcFrontend::serve`], which attaches the size limit.
 impl From<http::Request<Body>> for BoundedRequest {
     fn from(request: http::Request<Body>) -> BoundedRequest {
         let BytesMax(bytes_max) = *request.extensions().get().expect("`Front::serve` adds it");
@@ -89,7 +90,7 @@ impl From<http::Request<Body>> for BoundedRequest {
     }
 }
 
-/// An asynchronous function as tonic calls it.
+/// Adapts an async function to the `Service` trait that tonic calls.
 struct Handler<F>(F);
 
 impl<F, Fut, Q, A> Service<Request<Q>> for Handler<F>
@@ -110,7 +111,8 @@ where
     }
 }
 
-/// Compresses only for clients that compress: many accept gzip without wanting its cost.
+/// Configures tonic for one call. Responses are compressed only if the request is: many clients accept gzip without
+/// wanting its cost.
 fn server<Q, A>(BoundedRequest { request, bytes_max }: &BoundedRequest) -> Grpc<Codec<A, Q>>
 where
     Q: Message + Default + Send + 'static,
@@ -169,8 +171,8 @@ where
     server::<Q, A>(&bounded).streaming(Handler(handler), bounded.request).await
 }
 
-/// The response of another server, passed on unread. An error on the way becomes the call's status, and so does a message
-/// longer than `bytes_max`.
+/// Relays an upstream server's response without decoding it. A transport error, or a message longer than `bytes_max`,
+/// ends the call with an error status.
 pub fn relayed(response: Response<Body>, bytes_max: usize) -> Response<Body> {
     response.map(|body| Body::new(Relayed { body, bytes_max, scan: FrameScanner::default(), is_over: false }))
 }
@@ -196,7 +198,7 @@ impl hyper::body::Body for Relayed {
         }
         let why = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
             None => return Poll::Ready(None),
-            // Only errors of this process have a source.
+            // A status with a `source` is a local error, not a status that the upstream server sent.
             Some(Err(why)) if why.source().is_some() => {
                 Status::unavailable(format!("error reading from server: {}", why.message()))
             }

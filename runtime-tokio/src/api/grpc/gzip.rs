@@ -1,4 +1,4 @@
-//! gzip on the workers. tonic would compress a message of any size in one piece, on the serving thread.
+//! Runs gzip on worker threads. tonic would compress a message of any size on the serving thread, without yielding.
 use super::{
     admitted::Answer,
     encoded::{self, ENCODING},
@@ -19,11 +19,11 @@ use tonic::{Status, body::Body};
 
 /// A worker yields after compressing this many bytes, which takes about a millisecond.
 const SLICE_BYTES: usize = 32 * 1024;
-/// Shorter messages are compressed on the serving thread.
+/// Messages up to this length are compressed on the serving thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024;
-/// The highest compression ratio of DEFLATE is about this.
+/// The approximate maximum compression ratio of DEFLATE.
 const RATIO_MAX: usize = 1024;
-/// The flag of a compressed message.
+/// The first byte of a compressed gRPC frame.
 const COMPRESSED: u8 = 1;
 
 #[derive(Clone, Copy)]
@@ -32,8 +32,8 @@ pub struct Negotiated {
     pub of_response: bool,
 }
 
-/// Which messages of a call use gzip. Responses do only for clients that compress: many accept gzip without wanting its
-/// cost. Removes the header that would make tonic compress.
+/// Decides whether a call's requests and responses use gzip. Responses are compressed only if the request is: many
+/// clients accept gzip without wanting its cost. Removes `grpc-accept-encoding`, so that tonic does not compress too.
 pub fn negotiate(request: &mut HeaderMap) -> Negotiated {
     let of_request = request.get(ENCODING).is_some_and(|encoding| encoding == "gzip");
     let accepted = request.remove("grpc-accept-encoding");
@@ -44,7 +44,8 @@ pub fn negotiate(request: &mut HeaderMap) -> Negotiated {
     }
 }
 
-/// Decompresses a request of at most `bytes_max` bytes. Returns any other frame unchanged: tonic has the error for it.
+/// Decompresses a request frame to at most `bytes_max` bytes. An uncompressed, invalid or oversized frame is returned
+/// unchanged, for tonic to report any error.
 pub async fn inflate(frame: Bytes, bytes_max: usize) -> Bytes {
     let inflated = move |frame: &[u8]| {
         let (&[COMPRESSED, ref length @ ..], message) = frame.split_first_chunk::<HEAD>()? else {
@@ -58,7 +59,8 @@ pub async fn inflate(frame: Bytes, bytes_max: usize) -> Bytes {
             .ok()?;
         (len <= bytes_max && frames::set_head(&mut plain, 0, 0).is_ok()).then(|| plain.into())
     };
-    // A short frame can expand to a quarter of a megabyte at most, and is fast to expand if it does.
+    // A frame short enough to be inflated inline expands to at most 256 KiB, and data that compressible inflates
+    // quickly.
     workers::work_on(frame.len() * (RATIO_MAX / 4), move || inflated(&frame).unwrap_or(frame)).await
 }
 
@@ -82,12 +84,12 @@ pub fn compress(answer: Answer) -> Answer {
     }))
 }
 
-/// The uncompressed messages of a response, whose chunks can end anywhere.
+/// Compresses a response body message by message. The body's chunks need not align with message boundaries.
 struct Messages {
     body: Body,
-    /// The rest of the current chunk.
+    /// The unconsumed bytes of the current uncompressed chunk.
     data: Bytes,
-    /// The rest of the last compressed message.
+    /// The unsent bytes of the last compressed message.
     unsent: Bytes,
 }
 
@@ -130,7 +132,7 @@ impl Messages {
         Ok(Messages { unsent: workers::share(frame), ..self })
     }
 
-    /// Between one and `most` bytes of the current message.
+    /// Takes between 1 and `bytes_max` bytes of the current message.
     async fn take(&mut self, most: usize) -> Result<Bytes, Status> {
         while self.data.is_empty() {
             let data = self.body.frame().await.transpose()?.and_then(|frame| frame.into_data().ok());

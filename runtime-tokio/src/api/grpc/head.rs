@@ -1,4 +1,4 @@
-//! Validates the HTTP/2 headers of a gRPC call before any work. Errors have the texts of grpc-go.
+//! Validates the HTTP/2 headers of a gRPC call before any other work. Error messages match grpc-go.
 use super::deadline;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ const GRPC: &[u8] = b"application/grpc";
 pub fn check(method: &Method, headers: &HeaderMap) -> Result<Option<Instant>, (StatusCode, Status)> {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
     let (start, suffix) = kind.split_at(kind.len().min(GRPC.len()));
-    // The suffix can name a codec; there is only one.
+    // A content-type suffix such as `+proto` names a codec. It is ignored: protobuf is the only codec.
     if !start.eq_ignore_ascii_case(GRPC) || !matches!(suffix.first(), None | Some(b'+' | b';')) {
         let kind = String::from_utf8_lossy(kind).to_lowercase();
         let text = format!("invalid gRPC request content-type {kind:?}");

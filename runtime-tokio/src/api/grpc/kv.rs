@@ -1,4 +1,4 @@
-//! The ranges of the KV service.
+//! The KV service's Range and RangeStream calls.
 use super::{
     Api,
     admitted::{Admitted, Answer, node},
@@ -18,7 +18,7 @@ use tonic::{Request, Status};
 /// Chunks of a range that are read ahead of the client.
 const CHUNKS_AHEAD_MAX: usize = 1;
 
-/// Like [`Admitted::direct`], but the core encodes a range of several keys while it reads them.
+/// Serves Range like [`AdmittedCall::direct`], except that the core encodes a multi-key range as it reads it.
 #[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
 pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Status>> + Send {
     async move {
@@ -39,7 +39,7 @@ pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Stat
     }
 }
 
-/// A function of its own, so that the future has no room for the metadata.
+/// Returns the request's `Node` and message. A separate function keeps the metadata out of the caller's future.
 fn split(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
     (api.node_for(&request), request.into_inner())
 }
@@ -50,7 +50,7 @@ pub async fn range_stream(
 ) -> Result<ReplyStream<RangeStreamResponse>, Status> {
     let interrupted = api.interrupted(&request);
     let mut pieces = api.node_for(&request).range_stream(request.into_inner()).await.map_err(status)?;
-    // On a worker, which also frees the rest of a sorted range if the client leaves.
+    // Produce the chunks on a worker, which then also frees the rest of a sorted range if the client disconnects.
     let feed = |sender: ReplySender<_>| {
         workers::run(async move {
             while let Some(piece) = pieces.next_piece().await.map_err(status).transpose() {

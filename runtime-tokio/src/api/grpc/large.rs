@@ -15,10 +15,10 @@ use tonic::Status;
 
 /// With more list entries than this, even computing the length of a response is left to a worker.
 const INLINE_ENTRIES_MAX: usize = 1024;
-/// Copying more bytes than this takes longer than the two thread switches.
+/// A response longer than this is encoded on a worker: copying it takes longer than the two thread switches.
 const INLINE_BYTES_MAX: usize = 1 << 20;
 
-/// Like [`frames::frame`].
+/// Encodes a message as a gRPC frame, inline if it is small and on a worker otherwise.
 pub fn frame(message: impl Message + 'static) -> impl Future<Output = Result<Bytes, Status>> + Send {
     let len = (entries(&message) <= INLINE_ENTRIES_MAX).then(|| message.encoded_len());
     match len.filter(|len| *len <= INLINE_BYTES_MAX) {
@@ -37,7 +37,8 @@ fn encode(message: &impl Message, len: usize) -> Result<Vec<u8>, Status> {
     Ok(frame)
 }
 
-/// The entries of the lists that grow with the keyspace or the leases. The type tests are resolved at compile time.
+/// Counts the entries of a response's unbounded lists: keys, key-value pairs and leases. The downcasts are resolved at
+/// compile time.
 #[inline]
 fn entries<M: Any>(message: &M) -> usize {
     let message: &dyn Any = message;

@@ -1,4 +1,4 @@
-//! The keep-alive stream and the list of the Lease service.
+//! The Lease service's LeaseKeepAlive and LeaseLeases calls.
 use super::{
     Api, status,
     stream::{ReplySender, ReplyStream, stream_from},
@@ -11,7 +11,8 @@ use detcd_proto::etcdserverpb::{
 use std::pin::pin;
 use tonic::{Request, Status, Streaming};
 
-/// Responses between the driver and the connection. Those that wait there share a DATA frame and a write.
+/// Capacity of the keep-alive response queue between driver and connection. Queued responses share a DATA frame and a
+/// write.
 const RESPONSES_BUFFERED: usize = 256;
 
 pub async fn leases(api: &Api, request: Request<LeaseLeasesRequest>) -> Result<LeaseLeasesResponse, Status> {
@@ -51,7 +52,7 @@ async fn renew(
     });
     tokio::select! {
         biased;
-        // The requests before a broken one are answered first.
+        // Respond to all earlier requests before reporting a receive error.
         received = receive => respond.await.or(received.err()),
         error = &mut respond => error,
     }

@@ -1,4 +1,4 @@
-//! Rejects an oversized request as soon as its length is known, with the error text of grpc-go.
+//! Rejects an oversized request as soon as its length is known, with grpc-go's error message.
 use super::measure::Call;
 use crate::protocol::frames::FrameScanner;
 use bytes::Bytes;
@@ -14,12 +14,12 @@ pub fn too_large(length: usize, max: usize) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({length} vs. {max})"))
 }
 
-/// A request body that fails at the first message longer than `max`.
+/// A request body that fails at the first message longer than `bytes_max`.
 pub struct LimitedBody<B> {
     body: B,
     max: usize,
     scan: FrameScanner,
-    /// Counts the received messages.
+    /// The call whose metrics count the received messages.
     call: Option<Call>,
 }
 

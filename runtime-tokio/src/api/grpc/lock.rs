@@ -1,4 +1,4 @@
-//! The call of the Lock service that waits.
+//! The Lock service's blocking call, Lock.
 use super::{Api, status};
 use detcd_proto::v3lockpb::{LockRequest, LockResponse};
 use tonic::{Request, Status};

@@ -1,6 +1,7 @@
-//! Looks at the ranges that a connection has brought together, before the first of them is served.
+//! Prefetches the keys of Range requests that arrive together on a connection, before the first request is served.
 //!
-//! A search in a large keyspace spends most of its time on cache misses. Those of several searches can overlap.
+//! A lookup in a large keyspace spends most of its time on CPU cache misses. Prefetching overlaps the misses of several
+//! lookups.
 use crate::protocol::frames::{HEAD, first_field};
 use bytes::Bytes;
 use detcd_core::store::tree::FETCHED_TOGETHER;
@@ -12,10 +13,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The nodes of more searches would leave the processor's cache before they are used.
+/// Maximum number of requests to prefetch for. With more, tree nodes would be evicted from the CPU cache before use.
 const REQUESTS_MAX: usize = 8 * FETCHED_TOGETHER;
 
-/// The beginnings of the ranges that wait in one connection.
+/// The first body chunk of each pending Range request on one connection.
 #[derive(Default)]
 pub struct Lookahead(Mutex<Vec<Bytes>>);
 
@@ -24,7 +25,7 @@ impl Lookahead {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Notes the request if it is a range whose body has arrived.
+    /// Queues the request for prefetching if it is a Range whose body has started to arrive.
     pub fn note<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Request<Peeked<B>> {
         let is_range = request.uri().path() == "/etcdserverpb.KV/Range";
         request.map(|mut rest| {
@@ -43,7 +44,8 @@ impl Lookahead {
         })
     }
 
-    /// Passes the keys of the noted ranges to `fetch`, a few at a time, and forgets them. A single one gains nothing.
+    /// Drains the queue, passing its keys to `prefetch` in small batches. Skips a batch of one key, which has no misses
+    /// to overlap.
     pub fn take_keys(&self, mut fetch: impl FnMut(&mut dyn Iterator<Item = &[u8]>)) {
         let mut requests = self.lock();
         for together in requests.chunks(FETCHED_TOGETHER).filter(|together| together.len() > 1) {
@@ -97,7 +99,7 @@ mod tests {
         all
     }
 
-    /// Notes a call whose body has two parts, and checks that the handler still gets all of it.
+    /// Enqueues a request whose body is split at `split_at`, and checks that the handler still gets the whole body.
     fn note(lookahead: &Lookahead, method: &str, key: &'static str, cut: usize) {
         let request = RangeRequest { key: key.into(), limit: 7, ..RangeRequest::default() };
         let whole = frame(&request).unwrap();

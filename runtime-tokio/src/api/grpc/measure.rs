@@ -53,7 +53,8 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// etcd creates the counters of these packages at the first call; all others start at zero.
+/// As in etcd, the counters of these protobuf packages appear with the first call. All other counters are exported from
+/// startup.
 const LAZY_PACKAGES: [&str; 2] = ["v3lockpb", "v3electionpb"];
 
 const LOGGED_SERVICE: &str = "etcdserverpb.KV";
@@ -81,7 +82,8 @@ struct Method {
     labels: [String; 3],
     is_stream: bool,
     described: MethodDescriptor,
-    /// The type of requests that the log may show: others can contain passwords.
+    /// The request's type, if its content may be logged. Set only for unary KV calls: other requests can contain
+    /// passwords.
     logged: Option<MessageDescriptor>,
     counters: OnceLock<Counters>,
 }
@@ -94,7 +96,7 @@ struct Counters {
     received: IntCounter,
     sent: IntCounter,
     seconds: Option<Histogram>,
-    /// The API version of the first call, and its counter of admitted calls. Most clients send the same version.
+    /// Caches the first call's client API version and its request counter. Most clients send the same version.
     usual: OnceLock<(Box<str>, IntCounter)>,
 }
 
@@ -167,7 +169,7 @@ impl Calls {
     }
 }
 
-/// Accepts versions like `3.6` only: each distinct label stays in memory.
+/// Accepts only versions like `3.6`. This bounds label cardinality: each distinct label stays in memory.
 fn is_version(text: &str) -> bool {
     let number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     text.split_once('.').is_some_and(|(major, minor)| number(major) && number(minor))
@@ -190,7 +192,7 @@ impl Families {
         let counter = |name, help| IntCounter::new(name, help).expect("the name is valid");
         let by_code = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
         let seconds = extensive.then(|| {
-            // The default buckets are those of the Go library.
+            // The default histogram buckets match the Go Prometheus client's.
             let opts = HistogramOpts::new(
                 "grpc_server_handling_seconds",
                 "Latency of RPCs in seconds, from start to end.",
@@ -256,7 +258,7 @@ impl Method {
     }
 }
 
-/// One call, shared by its request and response streams.
+/// Tracks one call for metrics, logs and traces. Shared by the call's request and response bodies.
 #[derive(Clone)]
 pub struct Call(Arc<CallState>);
 
@@ -265,7 +267,7 @@ struct CallState {
     method: Arc<Method>,
     at: Instant,
     ended: OnceLock<()>,
-    /// The first bytes of the request, for the log.
+    /// The first bytes of the request, for the slow-request log.
     request: OnceLock<Bytes>,
     whole_request: OnceLock<Bytes>,
     sent_bytes: AtomicU64,
@@ -274,7 +276,7 @@ struct CallState {
 }
 
 impl CallState {
-    /// Counts, logs and reports the end of the call, once. `message`: the error's text.
+    /// Reports the end of the call to metrics, log and observers. Idempotent. `message` is the error message.
     fn end(&self, code: Code, message: &str) {
         if self.ended.set(()).is_err() {
             return;
@@ -342,7 +344,7 @@ impl Call {
         }
     }
 
-    /// Counts `data`, the next part of the request.
+    /// Counts a received chunk of the request body.
     pub fn received(&self, messages: u64, bytes: u64, data: &Bytes) {
         if let Some(observed) = &self.0.observed {
             observed.received(bytes, data, !self.0.method.described.is_client_streaming());
@@ -354,7 +356,8 @@ impl Call {
         self.0.counters().received.inc_by(messages);
     }
 
-    /// Keeps the complete request for the log, unless its beginning is all of it. The decoded request shares these bytes.
+    /// Keeps the whole request for the slow-request log, unless the saved prefix already covers it. The decoded request
+    /// shares these bytes.
     pub fn collected(&self, frame: &Bytes) {
         let is_kept = self
             .0
@@ -366,14 +369,15 @@ impl Call {
         }
     }
 
-    /// Reports one message of a client that can send several.
+    /// Reports one request of a client-streaming call to the observers.
     pub fn log_request(&self, message: &[u8]) {
         if let Some(observed) = &self.0.observed {
             observed.log_request(&self.0.method.described, message);
         }
     }
 
-    /// Notes that the handler is done. Its duration decides whether the log shows the call.
+    /// Records that the handler has finished. A unary call that took longer than `slow_threshold` is marked for
+    /// logging.
     pub fn handled(&self, remote: Option<SocketAddr>, slow_after: Duration, steps: Steps) {
         let now = Instant::now();
         if let Some(observed) = &self.0.observed {
@@ -392,7 +396,7 @@ impl Call {
         self.0.counters().sent.inc_by(messages);
     }
 
-    /// The successful response of a unary call. `frame`: its message with the header of five bytes.
+    /// Builds the successful response of a unary call. `frame` is the message with its five-byte header.
     pub fn reply(self, frame: Bytes) -> Response<Body> {
         if let Some(observed) = &self.0.observed {
             observed.replied(&frame);
@@ -401,7 +405,7 @@ impl Call {
         encoded::response(Body::new(Reply { call: self, unsent: frame }))
     }
 
-    /// Counts the response until its end.
+    /// Wraps the response to count its messages and bytes, and to record the call's final status.
     pub fn watch(self, response: Response<Body>) -> Response<Body> {
         if let Some(status) = Status::from_header_map(response.headers()) {
             self.0.end(status.code(), status.message());
@@ -411,7 +415,7 @@ impl Call {
     }
 }
 
-/// One message, then the trailers.
+/// The body of a unary response: one message, then the trailers.
 struct Reply {
     call: Call,
     unsent: Bytes,

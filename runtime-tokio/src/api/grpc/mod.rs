@@ -1,4 +1,4 @@
-//! gRPC on the client port. [`Services`] checks each call as etcd does, and `table` names its handler.
+//! gRPC on the client port. [`Services`] checks each call as etcd does, and `table` dispatches it to its handler.
 //!
 //! A router such as axum's would add work to every request.
 mod admission;
@@ -60,7 +60,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// The member, acting for the user of this request.
+    /// Returns a `Node` handle that acts with the request's credentials.
     fn node_for<T>(&self, request: &tonic::Request<T>) -> Node<Tokio> {
         let common_name = request.extensions().get::<CommonName>();
         self.node.asked_by(admission::caller(request.metadata().as_ref(), common_name))
@@ -104,7 +104,7 @@ impl Api {
 pub struct Services {
     api: Arc<Api>,
     calls: Arc<Calls>,
-    /// The log shows unary calls that take longer.
+    /// Unary calls that take longer than this are logged.
     slow_after: Duration,
     observers: Option<Arc<Observers>>,
 }
@@ -121,7 +121,7 @@ impl Services {
         }
     }
 
-    /// Logs unary calls that take longer than this.
+    /// Sets the duration beyond which a unary call is logged as slow.
     pub fn warning_after(self, slow_after: Duration) -> Services {
         Services { slow_after, ..self }
     }
@@ -131,7 +131,8 @@ impl Services {
         Services { observers: Some(observers), ..self }
     }
 
-    /// Whether requests need a [`ServerAddress`](crate::observe::ServerAddress).
+    /// Whether tracing is enabled, in which case requests need a [`ServerAddress`](crate::observe::ServerAddress)
+    /// extension.
     pub fn is_traced(&self) -> bool {
         self.observers.as_ref().is_some_and(|observers| observers.tracer.is_some())
     }
@@ -166,8 +167,9 @@ impl Services {
         }
     }
 
-    /// Admits the call before the future begins. A future has room for its arguments as long as it lives, and with many
-    /// calls in flight their size decides how much of them the processor's cache holds.
+    /// Serves a call within `deadline`. Admission runs outside the returned future to keep it small: a future stores
+    /// its arguments for its whole life, and with many calls in flight, their size decides how many fit in the CPU
+    /// cache.
     pub fn call_until<B>(
         &self,
         deadline: Option<Instant>,
@@ -197,12 +199,13 @@ impl Services {
         let (head, body) = request.into_parts();
         let head = Box::new(head);
         let (api, slow_after) = (self.api.clone(), self.slow_after);
-        // With the memory allocated first, the future is built in place. Else all its unused room would be copied.
+        // Allocating first lets the future be built in place. Otherwise its whole, mostly uninitialized, state would be
+        // copied.
         let future = Box::write(Box::new_uninit(), async move {
             let answer = {
-                // Pinned here, because the future of an async function holds its arguments twice.
+                // Pin here and pass a reference, because the future of an async function stores its arguments twice.
                 let answer = pin!(Some(api.answer(&call, head, body)));
-                // The log also shows a slow call whose client has left.
+                // The callback also runs on drop, so a slow call is logged even if its client has disconnected.
                 let answer = pin!(Followed::new(answer, |steps| call.handled(remote, slow_after, steps)));
                 deadline::limit(deadline, answer).await
             };
@@ -224,7 +227,7 @@ impl Services {
         Box::into_pin(future)
     }
 
-    /// The error for a call that no service has, with the texts of grpc-go.
+    /// The error for an unknown service or method, with grpc-go's messages.
     fn unknown(&self, path: &str) -> Status {
         Status::unimplemented(match path.strip_prefix('/').unwrap_or(path).rsplit_once('/') {
             None => format!("malformed method name: {path:?}"),
@@ -235,7 +238,8 @@ impl Services {
         })
     }
 
-    /// Runs etcd's checks in etcd's order: a call counts for its client's version once it passes the first two.
+    /// Runs the admission checks in etcd's order: a call is counted by client version after the learner and version
+    /// checks, but before the leader check.
     fn admit<B>(&self, call: &Call, request: &Request<B>) -> Result<(), ClientError> {
         let headers = request.headers();
         let version = admission::check(&self.api.node, request.uri().path(), headers)?;
@@ -247,7 +251,7 @@ impl Services {
     }
 }
 
-/// Whether this is a read or write of keys with one request and one response.
+/// Whether `path` is a hot-path call: a unary read or write of keys.
 pub fn is_frequent(path: &str) -> bool {
     matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Range" | "Put" | "Txn" | "DeleteRange"))
 }

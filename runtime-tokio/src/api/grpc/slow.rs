@@ -1,4 +1,4 @@
-//! Logs slow unary calls, as etcd does; with log level debug, all of them.
+//! Logs slow unary calls, as etcd does. At log level debug, logs every unary call.
 use crate::{
     process::{clock, steps::Steps},
     protocol::frames::{HEAD, first_field},
@@ -17,10 +17,10 @@ use tonic::Code;
 
 /// Maximum number of bytes of a request that are kept for the log.
 const KEPT_MAX: usize = 1024;
-/// The entries of each list that the summary of a large transaction shows.
+/// Maximum number of entries per list (compare, success, failure) in the summary of a large transaction.
 const SHOWN_MAX: usize = 2;
 
-/// A call that the log shows when its response has ended.
+/// A call to be logged once its response is complete.
 #[derive(Debug)]
 pub struct LoggedCall {
     remote: Option<SocketAddr>,
@@ -32,7 +32,7 @@ pub struct LoggedCall {
 }
 
 impl LoggedCall {
-    /// `None` if the log does not show the call.
+    /// Returns `None` unless the call was slow or debug logging is enabled.
     pub fn new(
         remote: Option<SocketAddr>,
         (begun, served): (Instant, Instant),
@@ -44,7 +44,8 @@ impl LoggedCall {
         (is_slow || tracing::enabled!(tracing::Level::DEBUG)).then_some(logged)
     }
 
-    /// Writes the line. `request`: its frame, or the result of [`beginning`]; `input`: its type, if the log may show it.
+    /// Writes the log line. `request` is the request's frame or its [`truncate_request`] prefix. `input` is the
+    /// request's type, if its content may be logged.
     pub fn log(
         &self,
         path: &str,
@@ -84,7 +85,7 @@ impl LoggedCall {
     }
 }
 
-/// The first bytes of a request, shared with it.
+/// Returns the prefix of a request that is kept for logging, without copying it.
 pub fn beginning(data: &Bytes) -> Bytes {
     data.slice(..data.len().min(KEPT_MAX))
 }
@@ -100,13 +101,13 @@ fn content(request: &Bytes, input: &MessageDescriptor) -> String {
             redact(&mut message);
             message.to_text_format()
         }
-        // The request is long or was cut. Its first field is the key.
+        // The request is long or truncated, so log only the key, which is its first field.
         None => first_field(message).map_or_else(String::new, |key| interval(key, &[])),
     }
 }
 
-/// The length and the first entries of each list of a transaction. Ranges and deletes of intervals go first: only they can
-/// cost more than their size.
+/// Summarizes each list of a transaction by its length and first entries. Multi-key ranges and deletes come first,
+/// because only they can cost more than their size suggests.
 fn summary(txn: &TxnRequest) -> String {
     let list = |name: &str, len: usize, shown: &mut dyn Iterator<Item = String>| {
         format!("{name}({len}):[{}]", shown.take(SHOWN_MAX).collect::<Vec<_>>().join(", "))

@@ -13,7 +13,7 @@ use tonic::{Request, Status, codegen::tokio_stream::Stream};
 
 /// Maximum number of small responses that are buffered per stream.
 pub const BUFFERED_MAX: usize = 16;
-/// Consecutive checks without a leader that end a stream which requires one.
+/// A stream that requires a leader is closed after this many consecutive checks find none.
 const LEADERLESS_MAX: u32 = 3;
 
 /// A response stream; ends when its sender is dropped.
@@ -26,8 +26,8 @@ pub fn reply_stream<T>(ahead_max: usize) -> (ReplySender<T>, ReplyStream<T>) {
     (sender, ReplyStream(receiver))
 }
 
-/// Streams what `feed` sends from a task of its own, at most `ahead_max` responses ahead of the client. The stream ends with
-/// the error of `feed` or of `interrupted`.
+/// Spawns `producer` and streams what it sends, buffering at most `buffered_max` responses. An error from `producer` or
+/// `interrupted` ends the stream.
 pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send + 'static>(
     ahead_max: usize,
     feed: impl FnOnce(ReplySender<T>) -> F,
@@ -49,7 +49,7 @@ pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send 
     answers
 }
 
-/// Like [`stream_from`], with the results of `next` until it returns `None`. `next` runs on a worker.
+/// Like [`spawn_stream`], but streams the results of `next` until it returns `None`. `next` runs on a worker.
 pub fn stream_chunks<T: Send + 'static>(
     ahead_max: usize,
     mut next: impl FnMut() -> Option<T> + Send + 'static,
@@ -82,7 +82,8 @@ impl Api {
         self.interrupted_with(request, ClientError::Stopped)
     }
 
-    /// Like [`Api::interrupted`], for a call that may have written a key: its error leaves the outcome open.
+    /// Like [`Api::interrupted`], for a call that may have written a key: shutdown yields `Timeout`, since the write's
+    /// outcome is unknown.
     pub fn interrupted_write<T>(
         &self,
         request: &Request<T>,

@@ -1,4 +1,4 @@
-//! The gRPC calls of a member: the path of each, and its handler.
+//! The dispatch table that maps each gRPC path to its handler.
 use super::{
     admitted::{Admitted, Answer, node},
     election, health, kv, lease, lock, maintenance, watch,
@@ -11,7 +11,7 @@ macro_rules! table {
         pub async fn serve($call: Admitted<'_>) -> Result<Answer, Status> {
             match $call.path() {
                 $($path => $handler.await,)*
-                // Not reached: only the methods of the descriptors are admitted.
+                // Unreachable: admission rejects methods that are not in the protobuf descriptors.
                 _ => Err(Status::unimplemented("")),
             }
         }
@@ -98,7 +98,8 @@ mod tests {
         assert_eq!(listed, declared);
     }
 
-    /// The compiler takes the types of the messages from the handler, and does not notice the handler of another call.
+    /// Message types are inferred from the handler, so the compiler cannot catch a path that is mapped to the wrong
+    /// handler.
     #[test]
     fn each_handler_has_the_name_and_the_streams_of_its_method() {
         for method in descriptors::methods() {

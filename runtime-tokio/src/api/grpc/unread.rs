@@ -1,5 +1,5 @@
-//! Lets the member free a response that its client does not read. hyper does not poll such a body, so it is dropped from
-//! outside; the client learns of that when it reads again.
+//! Lets the member free a response that its client is not reading. hyper does not poll a stalled body, so a
+//! cancellation callback drops it; the client sees the error when it resumes reading.
 use super::status;
 use crate::protocol::frames::PIECE_BYTES;
 use crate::{Tokio, protocol::frames::FrameScanner};
@@ -15,12 +15,12 @@ use std::{
 };
 use tonic::{Status, body::Body};
 
-/// An extension of a response that can hold much memory, or old files.
+/// A response extension that marks a response which can pin much memory, or obsolete files.
 #[derive(Clone)]
 pub enum Holds {
-    /// About this many bytes, until its end.
+    /// The response retains about this many bytes until it is complete.
     Bytes(usize),
-    /// A watch stream: its outbox, and the chunk that is being sent.
+    /// A watch stream retains its outbox and the chunk being sent.
     Events(Arc<Account>),
 }
 
@@ -64,7 +64,7 @@ fn lock(unsent: &Mutex<Option<Unsent>>) -> MutexGuard<'_, Option<Unsent>> {
 }
 
 struct Guarded {
-    /// `None` once the stream is cancelled.
+    /// The rest of the response; `None` once the stream is cancelled.
     unsent: Arc<Mutex<Option<Unsent>>>,
     account: Arc<Account>,
     is_watch: bool,
@@ -84,7 +84,8 @@ impl hyper::body::Body for Guarded {
         let Guarded { unsent, account, is_watch, copies, sent, has_ended } = &mut *self;
         let mut unsent = lock(unsent);
         let Some(Unsent { body, chunk, waker }) = &mut *unsent else {
-            // Within a message, only a reset ends the stream properly. Clients resume after that too.
+            // Trailers cannot follow a partial message, so reset the stream in that case. Clients resume after a reset
+            // too.
             let (error, mut trailers) = (status(ClientError::Unread), HeaderMap::new());
             error.add_header(&mut trailers)?;
             let end = if sent.is_between_messages() { Ok(Frame::trailers(trailers)) } else { Err(error) };

@@ -26,11 +26,12 @@ use std::{
 use tokio::{sync::oneshot, task::AbortHandle};
 use tonic::{Request, Status, Streaming, body::Body, codegen::tokio_stream::empty};
 
-/// A chunk of the response ends after the messages with which it reaches this length.
+/// Soft limit of a response chunk: no more messages are added once it reaches this length.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// The responses to all watchers of one event go into one chunk up to this length: its buffer need not grow.
+/// Byte limit of a chunk that batches one event's responses to many watchers. Such a chunk's buffer need not be
+/// regrown.
 const ALIKE_BYTES: usize = 64 * 1024;
-/// Events from this length on are sent as a chunk of their own, which watchers share.
+/// Encoded events of at least this length are sent as a separate chunk, which watchers share instead of copying.
 const SHARED_BYTES: usize = 16 * 1024;
 /// The initial capacity for the first chunk, in bytes.
 const USUAL_BYTES: usize = 128;
@@ -70,8 +71,8 @@ fn open(api: &Api, request: Request<Streaming<WatchRequest>>) -> Result<Replies,
     Ok(Replies { replies, broken: Some(broken), forwarder: forwarder.abort_handle(), ended: false })
 }
 
-/// Forwards requests until the client closes its half; replies continue. Returns the error of an invalid request, which
-/// ends the stream: its client would wait for an answer.
+/// Forwards watch requests until the client half-closes; responses continue after that. An invalid request returns an
+/// error that ends the stream, or the client would keep waiting for a response.
 async fn forward(
     mut caller: Streaming<WatchRequest>,
     requests: WatchRequests<Tokio>,
@@ -89,7 +90,7 @@ async fn forward(
 /// The responses of one stream. Dropping it cancels the stream's watchers.
 struct Replies {
     replies: WatchReplies,
-    /// Delivers the error of the request half; `None` once that half has ended without one.
+    /// Receives the request stream's error; `None` once the request stream has ended.
     broken: Option<oneshot::Receiver<Status>>,
     forwarder: AbortHandle,
     ended: bool,
@@ -125,11 +126,11 @@ impl Replies {
     }
 }
 
-/// The encoded responses as a body. All that are ready go into one chunk.
+/// The response body of a watch stream. Batches all ready responses into one chunk.
 struct EncodedReplies {
     replies: Replies,
     buffer: Vec<u8>,
-    /// The length of the last chunk, as a guess for the next one.
+    /// The previous chunk's length, used as the next chunk's initial capacity.
     room: usize,
     /// The events that complete the last message in `buffer`. Other watchers share these bytes.
     shared: Bytes,
@@ -138,7 +139,7 @@ struct EncodedReplies {
 }
 
 impl EncodedReplies {
-    /// Adds the responses that are ready, up to the length of a chunk.
+    /// Encodes ready responses into `buffer` until it holds a full chunk.
     fn fill(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         while self.buffer.len() < CHUNK_BYTES && self.shared.is_empty() {
             let Poll::Ready(Some(ready)) = self.replies.poll_ready(context) else { break };

@@ -21,7 +21,7 @@ pub fn serve(
     start(listener.into(), security, handler, reactors, stopping, limits)
 }
 
-/// Has no type parameter, so that this crate compiles the code behind the box.
+/// Boxes the accept loop. Not generic, so that the loop is compiled in this crate rather than in the caller's.
 fn start(
     listener: Listener,
     security: Security,

@@ -12,7 +12,7 @@ fn lists(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|known| known == "*" || known == name)
 }
 
-/// The name in a `Host` header, split from the port as Go does it. A header that cannot be split is compared as it is.
+/// Strips the port from a `Host` header, by Go's rules. A value that cannot be split is returned unchanged.
 fn name(host: &str) -> &str {
     let Some((name, _)) = host.rsplit_once(':') else { return host };
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
@@ -23,7 +23,7 @@ fn name(host: &str) -> &str {
 impl Access {
     /// Returns the request's host name if it is not allowed. DNS rebinding makes a browser send a foreign name.
     pub fn rejected_host<B>(&self, request: &Request<B>) -> Option<String> {
-        // A whole URL in the request line overrides the header.
+        // An absolute URL in the request line overrides the `Host` header.
         let mut hosts = request.headers().get_all(header::HOST).iter();
         let host = match (request.uri().authority(), hosts.next()) {
             (Some(authority), _) => authority.as_str().into(),

@@ -6,7 +6,8 @@ pub fn log(client: Option<SocketAddr>, reason: &str) {
     crate::warn_throttled!("remote-addr" = remote, reason, "closed a client connection");
 }
 
-/// Logs a GOAWAY frame that h2 sends, unless it is a graceful one. Only its payload names the limit; h2's error does not.
+/// Logs a GOAWAY frame that h2 sends, unless it is a graceful shutdown. Only the frame's payload names the exceeded
+/// limit; h2's error does not.
 pub fn log_goaway(client: Option<SocketAddr>, payload: &[u8]) {
     let Some((&[_, _, _, _, code @ ..], text)) = payload.split_first_chunk::<8>() else { return };
     match (u32::from_be_bytes(code), text) {

@@ -1,8 +1,8 @@
-//! Sends what a connection writes in one turn of its task with one system call.
+//! Coalesces the writes from one poll of a connection into one system call.
 //!
-//! The HTTP/2 library writes and flushes each DATA frame of 1 KiB or more by itself. This layer collects the frames
-//! until [`Cork::turn`] has polled the connection. Large frames go to the system at once, which joins their packets. It
-//! changes nothing for connections that are not HTTP/2.
+//! h2 writes and flushes each DATA frame of 1 KiB or more separately. This layer buffers the frames until
+//! [`Cork::drive`] has finished polling the connection. Large frames go straight to the kernel, which coalesces them
+//! into packets. Connections other than HTTP/2 pass through unchanged.
 use crate::transport::socket::SendParts;
 use detcd_h2_authority::PREFACE;
 use std::{
@@ -14,20 +14,20 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum number of bytes that are held back.
+/// Maximum number of bytes in a connection's write buffer.
 const HELD_BYTES_MAX: usize = 64 * 1024;
-/// Frames from this length on are not held: a copy costs more than a system call.
+/// Frames of at least this length bypass the buffer: copying them costs more than a system call.
 const DIRECT_BYTES: usize = 8 * 1024;
 /// The capacity of the buffer that an idle connection keeps, in bytes.
 const KEPT_BYTES: usize = 2048;
-/// Maximum number of slices in one system call.
+/// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 8;
 
-/// A connection that holds back what is written to it.
+/// A connection whose writes are buffered until its [`Cork`] flushes them.
 #[derive(Debug)]
 pub struct Corked<C>(Arc<Mutex<Inner<C>>>);
 
-/// Sends the bytes that a [`Corked`] connection holds back.
+/// The handle that flushes a [`CorkedConnection`]'s write buffer.
 #[derive(Debug)]
 pub struct Cork<C>(Arc<Mutex<Inner<C>>>);
 
@@ -35,11 +35,11 @@ pub struct Cork<C>(Arc<Mutex<Inner<C>>>);
 struct Inner<C> {
     connection: C,
     held: Vec<u8>,
-    /// The number of held bytes that were sent.
+    /// The number of bytes of `buffered` that are already written.
     sent: usize,
-    /// The kernel may hold back an incomplete last packet.
+    /// Whether the kernel may be holding back a partial last packet.
     has_rest: bool,
-    /// `None` until the client's first bytes arrive.
+    /// Whether the client speaks HTTP/2; `None` until its first bytes arrive.
     is_http2: Option<bool>,
 }
 
@@ -54,7 +54,7 @@ fn lock<C>(inner: &Mutex<Inner<C>>) -> MutexGuard<'_, Inner<C>> {
 }
 
 impl<C: SendParts + Unpin> Cork<C> {
-    /// Runs the connection, and sends what it has written each time it was polled.
+    /// Drives the connection future, and flushes the write buffer after each poll.
     pub async fn turn<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
         poll_fn(|context| {
             let polled = connection.as_mut().poll(context);
@@ -84,15 +84,15 @@ impl<C: SendParts + Unpin> Inner<C> {
         while !self.held.is_empty() && sent.is_ready() {
             sent = self.poll_write(context, &[])?.map(|_| ());
         }
-        // This runs also while the socket is full: the kernel frees space only when the client acknowledges bytes, and it
-        // may be holding back all that it has.
+        // Flush the partial packet even while the socket is full: the kernel frees space only when the client acks
+        // bytes, and it may be holding back all of them.
         if std::mem::take(&mut self.has_rest) {
             self.connection.send_rest()?;
         }
         sent.map(Ok)
     }
 
-    /// Sends the held bytes together with `slices`. Returns the number of bytes sent from `slices`.
+    /// Writes the buffered bytes followed by `slices`. Returns the number of bytes written from `slices`.
     fn poll_write(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let held = self.held.get(self.sent..).unwrap_or_default();
         let mut all = [IoSlice::new(&[]); SLICES_MAX];
@@ -100,7 +100,7 @@ impl<C: SendParts + Unpin> Inner<C> {
         for (place, part) in all.iter_mut().zip(parts) {
             *place = IoSlice::new(part);
         }
-        // A write of only the held bytes is the last one of the turn.
+        // Empty `slices` mean the final flush of this poll, so the kernel must not hold anything back.
         let has_rest = !slices.is_empty() && self.connection.joins_parts();
         let written = if has_rest {
             self.connection.poll_send_part(context, &all)
@@ -164,7 +164,7 @@ impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
             }
         }
         if len > KEPT_BYTES && inner.held.capacity() < HELD_BYTES_MAX {
-            // Large frames tend to follow each other, so the buffer grows to its full size at once.
+            // Large frames tend to come in runs, so grow the buffer to its full size in one step.
             let more = HELD_BYTES_MAX - inner.held.len();
             inner.held.reserve_exact(more);
         }
@@ -177,7 +177,7 @@ impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The held bytes are sent at the end of the turn.
+        // Leave the write buffer alone: `Cork::drive` flushes it after this poll.
         Pin::new(&mut lock(&self.0).connection).poll_flush(context)
     }
 
@@ -194,14 +194,14 @@ mod tests {
     use std::pin::pin;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    /// A client that sends its first bytes, and takes at most so many with each call.
+    /// A mock socket that yields `first_bytes` when read, and accepts at most `write_bytes_max` bytes per write.
     #[derive(Debug)]
     struct Client {
         first: &'static [u8],
         takes: usize,
         joins_parts: bool,
         calls: Vec<Vec<u8>>,
-        /// Parts came after the last whole write.
+        /// Whether the last write was corked, and so still needs a flush.
         has_rest: bool,
     }
 
@@ -271,7 +271,7 @@ mod tests {
         }
     }
 
-    /// The bytes that reach the client with each system call, if these lengths are written in one turn.
+    /// Writes frames of the lengths `lens` in one poll, and returns the size of each resulting system call.
     async fn calls(first: &'static [u8], takes: usize, joins_parts: bool, lens: &[usize]) -> Vec<usize> {
         let client = Client { first, takes, joins_parts, calls: Vec::new(), has_rest: false };
         let (mut corked, cork) = cork(client);
@@ -301,7 +301,7 @@ mod tests {
             assert_eq!(calls(PREFACE, usize::MAX, joins_parts, &[100, 200_000]).await, [200_100]);
             assert_eq!(calls(b"GET / HTTP/1.1\r\n", usize::MAX, joins_parts, &[300; 3]).await, [300; 3]);
         }
-        // The frame with which there would be too much goes out with those before it.
+        // The frame that would overflow the buffer is sent together with the buffered frames.
         assert_eq!(calls(PREFACE, usize::MAX, false, &[16_384; 6]).await, [5 * 16_384, 16_384]);
     }
 

@@ -1,4 +1,4 @@
-//! `/health`, `/livez`, `/readyz`, `/version` and `/debug/vars`, byte for byte as etcd answers them.
+//! `/health`, `/livez`, `/readyz`, `/version` and `/debug/vars`. The responses match etcd's byte for byte.
 use crate::{
     Tokio,
     api::metrics::{Metrics, open_files_max},
@@ -23,7 +23,7 @@ pub async fn for_clients<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
     }
 }
 
-/// The pages that `--listen-metrics-urls` serves too.
+/// Serves `/metrics` and the health endpoints, which are also available on `--listen-metrics-urls`.
 pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Request<B>) -> Answer {
     let query = request.uri().query().unwrap_or_default();
     let path = request.uri().path();
@@ -60,8 +60,8 @@ pub async fn for_metrics<B>(node: &Node<Tokio>, metrics: &Metrics, request: &Req
     run_checks(node, checks, query, count).await
 }
 
-/// Adds a `Date` header with the time of this machine, by which `etcdctl diagnose` compares clocks. hyper's own `Date`
-/// stands still after the clock has been set back.
+/// Adds a `Date` header with this machine's time, which `etcdctl diagnose` uses to compare clocks. hyper's own `Date`
+/// stops advancing after the clock is set back.
 pub fn dated(mut answer: Answer) -> Answer {
     let now = httpdate::fmt_http_date(SystemTime::now());
     if let Ok(now) = HeaderValue::from_str(&now) {
@@ -74,8 +74,8 @@ fn version(node: &Node<Tokio>) -> Answer {
     json(response::to_json(&VersionJson::from(node.versions())))
 }
 
-/// The command line and the descriptor limit, in the form of Go's expvar. etcd's other variables describe Go's runtime
-/// and its Raft library.
+/// Serves `/debug/vars` in Go's expvar format: the command line and the file descriptor limit. etcd's other variables
+/// are omitted, as they describe Go's runtime and its Raft library.
 fn variables() -> Answer {
     let mut lines = vec![format!("\"cmdline\": {}", response::to_json(&arguments()))];
     lines.push(format!("\"file_descriptor_limit\": {}", open_files_max()));

@@ -1,10 +1,11 @@
-//! Closes HTTP/2 connections whose client pings too often, by the rules of grpc-go's server.
+//! Closes HTTP/2 connections whose client pings too often, following grpc-go's keepalive enforcement policy.
 //!
-//! The HTTP/2 library answers pings without reporting them, so this layer reads the frame headers of the connection. It
-//! ignores connections that do not start with the HTTP/2 preface.
+//! h2 acks pings without reporting them, so this layer parses the connection's frame headers. It ignores connections
+//! that do not start with the HTTP/2 preface.
 //!
-//! The frame headers also serve to replace two limits of h2, which count over the lifetime of a connection and so hit legal
-//! clients. Empty DATA frames are hidden from h2. A client that causes stream errors and does not read is not read either.
+//! The layer also replaces two h2 limits that count over a connection's lifetime, and so hit well-behaved clients. It
+//! hides empty DATA frames from h2, and it stops reading from a client that causes stream errors without reading the
+//! responses.
 use super::closed;
 use detcd_h2_authority::PREFACE;
 use std::{
@@ -21,11 +22,11 @@ use tokio::{
 };
 
 const HEAD_BYTES: usize = 9;
-/// Maximum number of early pings in a row.
+/// Maximum number of consecutive pings that violate the minimum interval.
 const EARLY_PINGS_MAX: u32 = 2;
 /// Minimum time between pings of a client without calls, as in grpc-go.
 const IDLE_MIN: Duration = Duration::from_secs(2 * 60 * 60);
-/// Frames that can each queue a response or a reset, and are accepted while the client does not read.
+/// While writes are blocked, reading stops after this many frames that can each queue a response or a reset.
 const UNANSWERED_MAX: u32 = 1 << 16;
 
 const DATA: u8 = 0;
@@ -33,7 +34,7 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
-/// A frame type without a meaning, which a receiver ignores (RFC 9113 §4.1).
+/// An unassigned frame type, which a receiver must ignore (RFC 9113 §4.1).
 const IGNORED: u8 = 0xff;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
@@ -61,7 +62,7 @@ impl FrameScanner {
         self.seen == 0 && self.rest == 0
     }
 
-    /// `found` gets each frame, and the number of bytes after its header.
+    /// Calls `on_frame` with each frame header, and the number of input bytes after that header.
     fn scan(&mut self, mut bytes: &[u8], mut found: impl FnMut(Frame, usize)) {
         while !bytes.is_empty() {
             let skipped = self.rest.min(bytes.len());
@@ -88,7 +89,7 @@ impl FrameScanner {
 /// The ping policy's state for one connection.
 #[derive(Debug)]
 struct Policy {
-    /// Minimum time between pings while calls are open. `None` permits any pings.
+    /// Minimum time between pings while calls are open. `None` disables the limit.
     between_min: Option<Duration>,
     open: BTreeSet<u32>,
     last_stream: u32,
@@ -170,15 +171,16 @@ pub struct PingLimited<C> {
     policy: Policy,
     /// The part of the GOAWAY frame still to be written.
     goaway: Vec<u8>,
-    /// Nothing has been written yet.
+    /// Whether the server has not written to this connection yet.
     is_silent: bool,
-    /// Set while writes are blocked: the frames for new and closed streams that have arrived since.
+    /// The number of frames for new or closed streams received since writes blocked. `None` while writes are not
+    /// blocked.
     unanswered: Option<u32>,
     client: Option<SocketAddr>,
 }
 
 impl<C> PingLimited<C> {
-    /// `between_min`: minimum time between pings while calls are open. `None` permits any pings.
+    /// `ping_interval_min` applies while calls are open. `None` disables the ping limit.
     pub fn new(connection: C, between_min: Option<Duration>, client: Option<SocketAddr>) -> PingLimited<C> {
         let policy = Policy {
             between_min,
@@ -225,7 +227,8 @@ impl<C> PingLimited<C> {
                     *unanswered += u32::from(frame.stream != 0 && !policy.open.contains(&frame.stream));
                 }
                 if (frame.kind, frame.flags, frame.length) == (DATA, 0, 0) && frame.stream != 0 {
-                    // The type is the fourth byte of the header. It may have gone to h2 with the previous read.
+                    // The frame type is the header's fourth byte. It cannot be rewritten if the previous read already
+                    // passed it to h2.
                     hidden.extend(received.len().checked_sub(after + HEAD_BYTES - 3));
                 }
                 policy.received(frame, Instant::now);
@@ -259,7 +262,7 @@ impl<C> PingLimited<C> {
         }
     }
 
-    /// The client broke the rule, and the GOAWAY frame would not split another frame.
+    /// Whether the client has violated the ping policy, and a GOAWAY can be sent now without splitting another frame.
     fn is_ending(&self) -> bool {
         self.policy.broken && self.outgoing.is_between_frames()
     }
@@ -287,7 +290,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<C> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.is_ending() {
-            // The HTTP/2 library sees a closed connection.
+            // No bytes are read, so h2 sees EOF.
             return this.poll_goaway(context);
         }
         if this.is_throttled() {
@@ -343,9 +346,9 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for PingLimited<C> {
         Poll::Ready(Ok(written))
     }
 
-    /// The HTTP/2 library asks once before it writes anything. If the answer is no, it copies messages of up to 1 KiB
-    /// instead of 256 bytes into a common buffer, so that one system call sends many responses. It asks again for each
-    /// write; then the answer is yes, so that a longer message needs no second call for its header.
+    /// h2 calls this once before its first write. Returning false makes it copy messages of up to 1 KiB, instead of 256
+    /// bytes, into one buffer, so that one system call sends many responses. h2 calls it again for each write;
+    /// returning true then sends a longer message and its header in one system call.
     fn is_write_vectored(&self) -> bool {
         let is_new = self.is_silent && self.protocol != Protocol::Other;
         !is_new && self.connection.is_write_vectored()

@@ -75,7 +75,7 @@ async fn a_client_with_calls_can_ping_at_the_configured_rate() {
     for _ in 0..100 {
         assert!(connection.sends(&ping()).await);
     }
-    // The call is_ending, and no other is open.
+    // End the only open call, so that the idle ping interval applies.
     connection.server.write_all(&frame(HEADERS, END_STREAM, 1, b"end")).await.unwrap();
     for _ in 0..3 {
         assert!(connection.sends(&ping()).await, "the first one after an answer is free");
@@ -176,7 +176,7 @@ async fn only_empty_data_frames_are_hidden_wherever_a_read_ends() {
         let (first, second) = received.split_at_mut(cut);
         connection.server.read_exact(first).await.unwrap();
         connection.server.read_exact(second).await.unwrap();
-        // The first read has passed on the type, before the header was complete.
+        // At these offsets, the first read passes the frame type on before the header is complete.
         let is_too_late = (22..27).contains(&cut);
         assert_eq!(received, frames(if is_too_late { DATA } else { IGNORED }), "{cut}");
     }

@@ -10,14 +10,14 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// A connection whose first bytes are read again.
+/// A connection that replays the bytes consumed to detect its HTTP version.
 pub struct Sniffed<C> {
     connection: C,
     unread: Vec<u8>,
     pub is_http2: bool,
 }
 
-/// Reads until the version is known. An error if the connection ends before.
+/// Reads until the HTTP version is known. Fails if the connection closes first.
 pub async fn sniff<C: AsyncRead + Unpin>(mut connection: C) -> io::Result<Sniffed<C>> {
     let (mut first, mut count) = ([0; PREFACE.len()], 0);
     while count < PREFACE.len() && PREFACE.starts_with(&first[..count]) {

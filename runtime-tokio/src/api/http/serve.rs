@@ -49,13 +49,15 @@ const STREAM_WINDOW: u32 = 1024 * 1024;
 /// each unread small DATA frame up to 256 bytes against half of this window, and closes the connection beyond it. That
 /// is a million frames; a stream window of lease renewals has 70,000.
 const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
-/// Maximum size of a request's headers in bytes, as for HTTP/1 in Go. grpc-go takes 16 MiB, so that a few hundred
-/// connections fill the memory before any login.
+/// Maximum size of a request's headers in bytes, as for HTTP/1 in Go. grpc-go accepts 16 MiB, with which a few hundred
+/// unauthenticated connections can exhaust memory.
 const HEADER_BYTES_MAX: u32 = 1024 * 1024;
-/// Maximum number of streams that a client reset before they were accepted, as after timeouts during a pause. They are
-/// accepted in the poll that reads them, and tokio's budget ends a poll long before this many have arrived.
+/// Maximum number of streams that a client may reset before the server accepts them, as happens when calls time out
+/// during a pause. Streams are accepted in the poll that reads them, and tokio's coop budget ends a poll long before
+/// this limit.
 const RESET_STREAMS_MAX: usize = 1 << 20;
-/// Maximum wait for the first bytes after a TLS handshake, and on a port for gRPC only. Elsewhere etcd has no limit.
+/// Timeout for a client's first bytes after a TLS handshake, or on a gRPC-only port. etcd has no such timeout on other
+/// ports.
 const SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Limits of one client connection.
@@ -64,7 +66,7 @@ pub struct Limits {
     pub concurrent_streams: u32,
     /// Minimum time between pings of a client with open calls.
     pub client_ping_interval_min: Duration,
-    /// Interval of the server's keepalive pings, and the time for their answer.
+    /// The interval of the server's keepalive pings. `ping_timeout` limits the wait for each ack.
     pub ping_interval: Duration,
     pub ping_timeout: Duration,
 }
@@ -91,7 +93,7 @@ enum Responder {
     Other(Arc<dyn Respond>),
 }
 
-/// Answers requests in place of a member.
+/// A request handler for a server that is not a member, such as a proxy.
 pub trait Respond: Send + Sync {
     fn respond(self: Arc<Self>, client: Client, request: Request<Body>) -> Running<Response<Body>>;
 }
@@ -113,7 +115,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The common name of a client's certificate, if it names the client's user.
+    /// Returns the client certificate's common name, if this listener authenticates users by it.
     fn user(&self, common_name: Option<CommonName>) -> Option<CommonName> {
         let named = matches!(self, Kind::Clients(Clients { certificates_name_users: true, .. }));
         common_name.filter(|_| named)
@@ -139,7 +141,7 @@ pub enum Traffic {
 }
 
 impl Traffic {
-    /// The name in etcd's log.
+    /// The name of this traffic type in etcd's log messages.
     pub fn name(self) -> &'static str {
         match self {
             Traffic::All => "grpc+http",
@@ -160,7 +162,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Whether a request is a gRPC call. Browsers and curl use HTTP/2 for pages too, over TLS.
+    /// Whether a request is a gRPC call. Over TLS the content type decides, because browsers and curl use HTTP/2 there
+    /// too.
     pub fn is_call<B>(&self, request: &Request<B>) -> bool {
         request.version() == Version::HTTP_2 && (!self.is_secure || is_grpc(request.headers()))
     }
@@ -171,7 +174,7 @@ impl Handler {
         Handler(Responder::Member(Arc::new(MemberHandler { services, access, metrics, kind, v2: None })))
     }
 
-    /// Serves the API of etcd 2 too.
+    /// Enables the etcd v2 API on this handler.
     pub fn with_v2(self, v2: Option<Arc<v2::Api>>) -> Handler {
         Handler(match self.0 {
             Responder::Member(member) => {
@@ -181,7 +184,7 @@ impl Handler {
         })
     }
 
-    /// Leaves all requests to `responder`, after the same handling of connections.
+    /// Creates a handler that manages connections as a member does, but passes every request to `responder`.
     pub fn other(responder: Arc<dyn Respond>) -> Handler {
         Handler(Responder::Other(responder))
     }
@@ -216,7 +219,8 @@ pub(super) async fn serve_connection(
         Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
     let address = client.address;
     let is_grpc_only = matches!(handler.kind(), Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })));
-    // etcd serves a TLS port with Go's HTTP/2 server, which permits any pings, unless it is for gRPC only or a proxy's.
+    // etcd does not limit pings on a TLS port, which it serves with Go's HTTP/2 server. gRPC-only ports and proxies are
+    // the exceptions.
     let limits_pings = !client.is_secure || is_grpc_only || handler.kind().is_none();
     let ping_interval_min = limits_pings.then_some(limits.client_ping_interval_min);
     let (stream, cork) = cork(stream);
@@ -250,13 +254,13 @@ pub(super) async fn serve_connection(
         move || handler.prepare_reads(&lookahead)
     });
     let service = service_fn(move |request: Request<Incoming>| {
-        // The calls of a proxy wait for tasks and channels.
+        // A proxy's calls never count as short: they wait on other tasks and channels.
         streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
         Answering(answer(&handler, &client, &lookahead, request))
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
-        // `PingLimited` logs the reason of a GOAWAY.
+        // The result can be ignored: `PingLimiter` logs the reason for a GOAWAY.
         _ = calls.run_with(cork.turn(connection.as_mut())) => return,
         () = stopping.drained() => connection.as_mut().graceful_shutdown(),
     }
@@ -274,22 +278,23 @@ fn http2_builder(
     let mut builder = http2::Builder::new(ExpiringStreams(streams));
     builder
         .timer(TokioTimer::new())
-        // Without TLS, HTTP/2 carries only gRPC, whose responses have no date.
+        // Without TLS, HTTP/2 carries only gRPC, whose responses have no `Date` header.
         .auto_date_header(is_secure)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(STREAM_WINDOW)
         .max_concurrent_streams(limits.concurrent_streams)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
-        // h2 counts these over the lifetime of a connection, and a request that crosses the end of its stream is one.
-        // `PingLimited` bounds the resets that wait for a client that does not read.
+        // h2 counts error resets over a connection's lifetime, and a request that races with the end of its stream
+        // causes one. Instead, `PingLimiter` bounds the resets queued for a client that is not reading.
         .max_local_error_reset_streams(None)
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout);
     builder
 }
 
-/// An answer that cannot fail. With a combinator in its place, the compiler cannot prove that a connection is `Send`.
+/// Wraps a response future's output in `Ok`. With a combinator instead, the compiler cannot prove that the connection
+/// is `Send`.
 struct Answering(Running<Response<Body>>);
 
 impl Future for Answering {
@@ -300,7 +305,7 @@ impl Future for Answering {
     }
 }
 
-/// Boxed, because the HTTP library moves the future several times before it polls it.
+/// Routes a request to its handler. The future is boxed because hyper moves it several times before polling it.
 fn answer(
     handler: &Handler,
     client: &Client,
@@ -355,7 +360,7 @@ async fn answer_http(
         return pages::dated(response).map(Body::new);
     };
     let client_ip = client.address.map(|address| address.ip());
-    // A certificate already prevents DNS rebinding: a browser rejects the foreign name.
+    // TLS already prevents DNS rebinding: a browser rejects a certificate that does not match the host name.
     if !client.is_secure
         && let Some(host) = access.rejected_host(&request)
     {
@@ -363,7 +368,7 @@ async fn answer_http(
     }
     let is_subtree = |path: &str| (gateway && gateway::is_subtree(path)) || profile::is_subtree(path);
     let resolved = match v2 {
-        // Its paths are keys, which it cleans itself.
+        // v2 paths are keys, which the v2 API normalizes itself.
         Some(_) if v2::serves(request.uri().path()) => None,
         _ => target::resolve(&mut request, is_subtree),
     };
@@ -398,7 +403,7 @@ async fn answer_http(
     answer
 }
 
-/// etcd's text for a certificate with a user's name on the JSON gateway, which takes only tokens.
+/// etcd's error message for a client certificate with a common name on the JSON gateway, which accepts only tokens.
 const NAME_IGNORED: &str =
     "CommonName of client sending a request against gateway will be ignored and not used as expected";
 

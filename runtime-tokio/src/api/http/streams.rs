@@ -1,8 +1,8 @@
 //! Runs the short calls of an HTTP/2 connection in the connection's own task.
 //!
-//! With a task for each, a reactor would first read from all its connections, then begin all calls, and so on. Each step
-//! would find its data gone from the processor's cache. Other streams get tasks: thousands of them in one task would use
-//! up its budget of channel operations, and be polled in vain.
+//! With one task per call, a reactor would first read from all its connections, then start all calls, and so on. Each
+//! phase would find its data evicted from the CPU cache. Other streams are spawned: thousands of them in one task would
+//! exhaust its tokio coop budget, and be polled without making progress.
 use crate::Running;
 use futures_util::{StreamExt as _, stream::FuturesUnordered, task::AtomicWaker};
 use std::{
@@ -15,7 +15,7 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-/// The executor of one connection.
+/// The hyper executor for one connection's streams.
 #[derive(Clone, Default)]
 pub struct Streams(Arc<Mutex<Arrivals>>);
 
@@ -26,7 +26,7 @@ struct Arrivals {
     calls: Vec<Running<()>>,
 }
 
-/// Tells the wakes of the connection from those of its calls.
+/// A waker that distinguishes the connection's wake-ups from its calls' wake-ups.
 struct Wanted {
     is_wanted: AtomicBool,
     task: AtomicWaker,
@@ -48,13 +48,14 @@ impl Streams {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Says whether the next stream is a short call. The HTTP library executes it right after it has called the service.
+    /// Sets whether the next stream is a short call. hyper passes a stream to the executor right after calling the
+    /// service.
     pub fn announce(&self, is_short: bool) {
         self.lock().is_next_short = is_short;
     }
 }
 
-/// The short calls of one connection. They end with this.
+/// The short calls that run in one connection's task. Dropping this cancels them.
 pub struct ShortCalls {
     streams: Streams,
     prepare: Box<dyn Fn() + Send>,
@@ -62,7 +63,7 @@ pub struct ShortCalls {
 }
 
 impl ShortCalls {
-    /// `prepare` is called each time before the calls begin that have arrived together.
+    /// `before_batch` runs before each batch of newly arrived calls is first polled.
     pub fn of(streams: Streams, prepare: impl Fn() + Send + 'static) -> ShortCalls {
         ShortCalls { streams, prepare: Box::new(prepare), calls: FuturesUnordered::new() }
     }
@@ -81,7 +82,7 @@ impl ShortCalls {
                 self.calls.extend(self.streams.lock().calls.drain(..));
                 self.poll_calls(context);
             }
-            // Their answers leave after the other tasks have had a turn: a busy client does not hold up the reactor.
+            // Yield to other tasks before writing the responses, so that a busy client cannot monopolize the reactor.
             wanted.task.register(context.waker());
             if wanted.is_wanted.load(Ordering::Acquire) {
                 context.waker().wake_by_ref();
@@ -96,7 +97,7 @@ impl ShortCalls {
     }
 }
 
-/// Calls that were never polled hold the executor that holds them.
+/// Breaks the reference cycle between the executor and calls that were never polled.
 impl Drop for ShortCalls {
     fn drop(&mut self) {
         let calls = std::mem::take(&mut self.streams.lock().calls);

@@ -1,5 +1,5 @@
-//! etcd's metrics of parts that this server lacks or never uses: bolt's backend, the v2 store, the gRPC proxy, Go's
-//! runtime. They are always zero, so that dashboards find them.
+//! etcd's metrics for components that this server lacks or never uses: the bbolt backend, the v2 store, the gRPC proxy
+//! and Go's runtime. They are exported as zero, so that dashboards still find them.
 use super::family::Families;
 
 const GAUGES: &[&str] = &[
@@ -45,7 +45,7 @@ const COUNTERS: &[&str] = &[
     "go_memstats_mallocs_total",
 ];
 
-/// Name, first bound and number of buckets; each bound doubles the previous one.
+/// Each histogram's name, first bucket bound and bucket count. The bounds double from bucket to bucket.
 const HISTOGRAMS: &[(&str, f64, i32)] = &[
     ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", 0.001, 14),
     ("etcd_debugging_disk_backend_commit_spill_duration_seconds", 0.001, 14),

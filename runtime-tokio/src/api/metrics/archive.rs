@@ -1,4 +1,4 @@
-//! Metrics of the archive. A member without one has none of them.
+//! Archive metrics, exported only if the member has an archive.
 use super::family::Families;
 use crate::Tokio;
 use detcd_driver::Node;

@@ -16,7 +16,7 @@ impl Families {
         self.counters(name, help, [(&[][..], value)]);
     }
 
-    /// Adds no family if there are no values.
+    /// Adds a gauge family with one series per label set, or nothing if `values` is empty.
     pub fn gauges<'a>(
         &mut self,
         name: &str,
@@ -63,7 +63,7 @@ impl Families {
         self.add(name, help, MetricType::HISTOGRAM, metrics.collect());
     }
 
-    /// `buckets`: upper bound and number of samples of each; the last bound is infinite.
+    /// Adds a histogram from each bucket's upper bound and sample count. The last bound is infinite.
     pub fn buckets(&mut self, name: &str, help: &str, buckets: &[(f64, u64)], sum: f64) {
         self.add(name, help, MetricType::HISTOGRAM, vec![bucketed(&[], buckets, sum)]);
     }

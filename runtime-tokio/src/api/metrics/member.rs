@@ -166,7 +166,7 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
     );
 }
 
-/// A cleared alarm stays in the output as zero.
+/// Adds the alarm gauges. A cleared alarm is still exported, as zero.
 fn alarms(families: &mut Families, update: &StateUpdate, meters: &Meters) {
     let raised = update.view.alarms.iter().map(|alarm| (MemberId(alarm.member_id), alarm.alarm));
     let alarms: Vec<_> = meters
@@ -283,12 +283,12 @@ fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
     );
 }
 
-/// Whether a histogram has samples. Its series appears with the first one.
+/// Whether a histogram has samples. A series is exported only after its first sample.
 fn is_used(histogram: &Histogram) -> bool {
     histogram.buckets().iter().any(|(_, count)| *count > 0)
 }
 
-/// The series that have a sample: name, outcome and samples.
+/// Returns the name, `success` label and histogram of each outcome that has samples.
 fn by_outcome<'a>(
     name: &'a str,
     meters: &'a ByOutcome,

@@ -1,5 +1,5 @@
-//! `/metrics` in Prometheus's text format, under etcd's names. Collects on request what the core, the driver and the
-//! runtime count while they work.
+//! `/metrics` in Prometheus's text format, under etcd's names. Each scrape collects the counters of the core, the
+//! driver and the runtime.
 mod absent;
 mod archive;
 mod family;
@@ -37,13 +37,13 @@ pub struct Metrics {
     scraping: IntGauge,
     checks: IntCounterVec,
     checked: IntGaugeVec,
-    /// The start of the process, in seconds since 1970.
+    /// The process's start time, in Unix seconds.
     started: f64,
     certificates: Vec<Arc<dyn Reload>>,
 }
 
 impl Metrics {
-    /// Errors: a metric is registered twice.
+    /// Fails if a metric is registered twice.
     pub fn new(
         services: &Services,
         net: Net,

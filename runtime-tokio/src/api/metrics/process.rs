@@ -1,4 +1,4 @@
-//! Metrics of the operating system about this process. Unavailable values are left out.
+//! Process metrics from the operating system. Unavailable values are omitted.
 use super::family::Families;
 use rustix::process::{Resource, getrlimit};
 

@@ -10,12 +10,12 @@ pub struct ProxyMetrics {
     pub cache_hits: IntGauge,
     pub cache_misses: IntGauge,
     registry: Registry,
-    /// The start of the process, in seconds since 1970.
+    /// The process's start time, in Unix seconds.
     started: f64,
 }
 
 impl ProxyMetrics {
-    /// Errors: a metric is registered twice.
+    /// Fails if a metric is registered twice.
     pub fn new(calls: &Calls) -> Result<ProxyMetrics, prometheus::Error> {
         let metrics = ProxyMetrics {
             watchers_coalescing: IntGauge::new(

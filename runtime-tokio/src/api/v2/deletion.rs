@@ -12,10 +12,11 @@ use detcd_proto::etcdserverpb::{RequestOp, TxnRequest, TxnResponse};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// [`Action::Expire`] if the node expired earlier, and this deletion removes the nodes below it.
+    /// The kind of deletion. [`Action::Expire`] means that the node expired earlier, and its descendants are now being
+    /// removed.
     pub action: Action,
     pub path: Path,
-    /// The node's indexes and its time of expiry; each is 0 if it is not known.
+    /// The deleted node's `createdIndex`. This field and the next two are 0 if unknown.
     pub created: i64,
     pub modified: i64,
     pub expires: u64,
@@ -43,7 +44,8 @@ impl Deletion {
         Some(Deletion { action, path: Path::clean(path), created, modified, expires })
     }
 
-    /// The deletion that made this revision, which must be readable. `None` if a lease has expired.
+    /// Returns the deletion recorded at `revision`, which must be readable. `None` if there is no record, as after a
+    /// lease expiry.
     pub fn at(keyspace: &Keyspace, revision: i64) -> Option<Deletion> {
         let record = keyspace.get(&DELETED, revision)?;
         Some(record)
@@ -55,14 +57,15 @@ impl Deletion {
         txn::put(DELETED, self.record(), 0)
     }
 
-    /// The deleted node, for watchers that do not see its key. Such a node was a directory.
+    /// Reconstructs the deleted node for watchers that do not see its key. Such a node is always a directory.
     pub fn node(&self) -> Node {
         let Deletion { path, created, modified, expires, .. } = self.clone();
         Node { path, created, modified, expires, ..Node::root() }
     }
 }
 
-/// Applies a transaction that deletes. Deletions must work without space too; watchers then take them for expiry.
+/// Commits a deleting transaction together with its deletion record. Deletes must work under NOSPACE too, so the record
+/// is then omitted, and watchers see an expiry.
 pub async fn commit(
     node: &Session,
     txn: TxnRequest,
@@ -76,7 +79,7 @@ pub async fn commit(
     }
 }
 
-/// Removes what an expired directory left behind, unless the directory exists again. `node` acts as root.
+/// Deletes the orphaned descendants of an expired directory, unless it has been recreated. `node` must act as root.
 pub async fn remove_remnants(node: &Session, expired: Deletion) -> Result<(), ClientError> {
     let mut guards = Guards::default();
     guards.absent(&expired.path);

@@ -1,4 +1,4 @@
-//! Errors of the v2 API, with etcd's numbers and texts.
+//! Errors of the v2 API, with etcd's codes and messages.
 use crate::protocol::response::{self, Answer};
 use detcd_core::{ClientError, Code};
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -67,7 +67,7 @@ impl Kind {
 pub struct Error {
     pub kind: Kind,
     pub cause: String,
-    /// The revision of the state that the error is about.
+    /// The keyspace revision at which the error occurred.
     pub index: i64,
 }
 
@@ -115,7 +115,7 @@ impl From<ClientError> for Error {
             return Error::new(Kind::Unauthorized, "Insufficient credentials", 0);
         }
         if error == ClientError::TooManyOps {
-            // Only the directories above a key make a transaction long.
+            // A v2 transaction grows only with the key's number of ancestor directories.
             return Error::new(Kind::InvalidField, "the key has more levels than --max-txn-ops allows", 0);
         }
         Error::new(Kind::RaftInternal, error.message(), 0)

@@ -1,4 +1,4 @@
-//! Changes of the tree as clients see them, and the headers of every answer about keys.
+//! v2 change events as clients see them, and the index headers of every `/v2/keys` response.
 use super::{
     Session,
     error::INDEX,
@@ -24,7 +24,7 @@ impl Event {
         self.action == Action::Create || (self.action == Action::Set && self.prev.is_none())
     }
 
-    /// The event as a line of JSON. `is_short`: without the nodes, if the change is not a deletion.
+    /// Formats the event as a line of JSON. `omit_nodes` leaves out `node` and `prevNode`, except for a deletion.
     pub fn json(&self, is_short: bool) -> Bytes {
         let Event { action, node, prev, revision } = self;
         let is_deletion = matches!(action, Action::Delete | Action::CompareAndDelete | Action::Expire);

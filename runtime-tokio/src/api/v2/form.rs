@@ -1,4 +1,5 @@
-//! The parameters of a request for keys, read as Go reads forms: those in the body count before those in the query.
+//! Parses the parameters of a `/v2/keys` request. As in Go, form values in the body take precedence over the query
+//! string.
 use super::error::{Error, Kind};
 use crate::{protocol::read_to_end::ReadToEnd, transport::percent};
 use http::{HeaderMap, Method, header, request::Parts};
@@ -29,7 +30,7 @@ pub struct Parameters {
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Reads the body if it is a form.
+/// Parses the parameters from the query string, and from the body if it is a form.
 pub async fn read(head: &Parts, body: ReadToEnd) -> Result<Parameters, Error> {
     let mut pairs = Pairs::new();
     let has_form =
@@ -105,7 +106,7 @@ impl Parameters {
         let prev_index = number(Kind::IndexNan, "prevIndex")?;
         let wait_index = number(Kind::IndexNan, "waitIndex")?;
         let recursive = switch("recursive")?;
-        // Answers are always sorted.
+        // `sorted` is only validated: responses are always sorted.
         switch("sorted")?;
         let wait = switch("wait")?;
         let (dir, quorum, stream) = (switch("dir")?, switch("quorum")?, switch("stream")?);
@@ -151,7 +152,7 @@ fn parse_number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok().filter(|_| is_plain)?.parse().ok()
 }
 
-/// The words of Go's `ParseBool`.
+/// Accepts the same strings as Go's `strconv.ParseBool`.
 fn parse_bool(text: &[u8]) -> Option<bool> {
     match text {
         b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Some(true),

@@ -1,4 +1,4 @@
-//! Users of the v2 API: a name and a password with each request, or a certificate.
+//! Authentication for the v2 API: HTTP Basic credentials on each request, or a client certificate.
 use super::{Api, Session, error::Error, read_tree};
 use crate::{Tokio, api::grpc::CommonName};
 use aws_lc_rs::digest;
@@ -15,7 +15,7 @@ use std::{
 /// The cache is emptied when it has this many tokens.
 const TOKENS_MAX: usize = 1024;
 
-/// Tokens by the hash of name and password: checking a password is expensive by design.
+/// Caches auth tokens by a hash of user name and password, because checking a password is expensive by design.
 #[derive(Default)]
 pub struct Tokens(Mutex<BTreeMap<Vec<u8>, Arc<str>>>);
 
@@ -33,7 +33,7 @@ impl Tokens {
     }
 }
 
-/// Name and password of a Basic authentication.
+/// Parses the user name and password of HTTP Basic authentication.
 fn basic(headers: &HeaderMap) -> Option<(String, String)> {
     let given = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = given.split_once(' ')?;
@@ -44,7 +44,7 @@ fn basic(headers: &HeaderMap) -> Option<(String, String)> {
 }
 
 impl Api {
-    /// The member on behalf of the request's user, and whether that user may read the tree.
+    /// Authenticates a request. Returns a session for its user, and whether that user may read the v2 tree.
     pub async fn log_in(
         &self,
         headers: &HeaderMap,
@@ -64,7 +64,7 @@ impl Api {
         if let Some(token) = self.tokens.get(&key) {
             let session = self.node.asked_by(Caller::with_token(&token));
             match read_tree(&session, true).await {
-                // The token has expired, or users have changed.
+                // The cached token has expired, or the auth store has changed: authenticate again.
                 Err(ClientError::InvalidAuthToken | ClientError::AuthOldRevision) => {}
                 readable => return Ok((session, readable.map_err(Error::from))),
             }
@@ -76,7 +76,7 @@ impl Api {
         Ok((session, readable))
     }
 
-    /// Acts as root, like the member when it revokes expired leases.
+    /// Returns a session that acts as root, as the member does when it revokes expired leases.
     pub fn root(&self) -> Node<Tokio> {
         as_root(&self.node)
     }

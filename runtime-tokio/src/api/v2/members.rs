@@ -37,7 +37,7 @@ impl MemberJson<'_> {
     }
 }
 
-/// The body of additions and updates.
+/// The JSON body of a request that adds or updates a member.
 #[derive(Deserialize)]
 struct Urls {
     #[serde(rename = "peerURLs", default)]
@@ -146,7 +146,7 @@ async fn add(session: &Session, peer_urls: Vec<String>) -> Answer {
     }
 }
 
-/// Checks the URLs as etcd does, with its texts.
+/// Parses and validates the peer URLs in the request body, with etcd's error messages.
 async fn urls(head: &Parts, body: ReadToEnd) -> Result<Vec<String>, Answer> {
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let kind = String::from_utf8_lossy(kind);

@@ -1,5 +1,5 @@
-//! `--enable-v2`: the API of etcd 2, kept in keys below one prefix. Every change is one transaction, so it is atomic on
-//! any member; indexes are revisions. `docs/reference/formats/v2.md` describes the keys.
+//! `--enable-v2`: the etcd v2 API, stored in v3 keys under one prefix. Every change is one transaction, so it is atomic
+//! on any member; v2 indexes are revisions. `docs/reference/formats/v2.md` describes the keys.
 mod deletion;
 mod error;
 mod event;
@@ -41,7 +41,7 @@ use std::{net::SocketAddr, sync::Arc};
 use tokio::{runtime::Handle, task::AbortHandle};
 use tonic::body::Body;
 
-/// The member, acting for one user.
+/// A handle to the member that acts with one user's credentials.
 type Session = Node<Tokio>;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -51,7 +51,7 @@ pub struct Api {
     net: Net,
     tokens: Tokens,
     counts: Arc<Counts>,
-    /// Held while an in-order key is written.
+    /// Serializes this member's writes of in-order keys (POST).
     in_order: tokio::sync::Mutex<()>,
     started_nanos: u64,
     sweeper: AbortHandle,
@@ -63,8 +63,8 @@ impl Drop for Api {
     }
 }
 
-/// Fails without the permission to read everything that this API stores. Unless `serializable`, the latest state is
-/// linearizable afterwards.
+/// Checks that the user may read all v2 keys. Unless `serializable`, this is also a read barrier: a read of the latest
+/// view is linearizable afterwards.
 async fn read_tree(session: &Session, serializable: bool) -> Result<(), ClientError> {
     let (key, range_end) = path::reserved();
     let request =
@@ -85,7 +85,7 @@ fn allow(method: &Method, allowed: &'static str) -> Option<Answer> {
 }
 
 impl Api {
-    /// Also starts to remove what expired directories leave behind.
+    /// Creates the v2 API, and spawns the sweeper that deletes the descendants of expired directories.
     pub fn start(node: Node<Tokio>, net: Net, reactor: &Handle) -> Arc<Api> {
         let counts = Arc::<Counts>::default();
         let sweeper = reactor.spawn(sweep::run(node.clone(), counts.clone())).abort_handle();
@@ -93,8 +93,8 @@ impl Api {
         Arc::new(Api { node, net, tokens, counts, in_order, started_nanos, sweeper })
     }
 
-    /// Serves a request. `common_name`: that of the client's certificate, if it names the user. `audit`: the log and the
-    /// client's address.
+    /// Serves a v2 request. `common_name` is set if the client's certificate identifies the user. `audit` holds the
+    /// audit log and the client's address.
     pub async fn answer(
         &self,
         request: Request<ReadToEnd>,
@@ -153,7 +153,7 @@ impl Api {
         head: &Parts,
         body: ReadToEnd,
     ) -> Result<Response<Body>, Error> {
-        // Names can be any bytes.
+        // Unescape the path to bytes: key names need not be UTF-8.
         let raw = head.uri.path().strip_prefix("/v2/keys").unwrap_or_default();
         let path = Path::clean(&form::unescape(raw.as_bytes(), b'+')?);
         let given = form::read(head, body).await?;

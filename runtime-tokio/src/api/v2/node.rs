@@ -5,7 +5,8 @@ use bytes::Bytes;
 use detcd_core::store::Record;
 use detcd_proto::mvccpb::KeyValue;
 
-/// Sorts after the record of every directory and before that of every file, so that a compare can tell them apart.
+/// A value that sorts between directory records (`dir …`) and file records (`file …`), so that a txn compare can tell
+/// them apart.
 pub const BETWEEN_DIRECTORY_AND_FILE: &[u8] = b"e";
 
 const NANOS_PER_SEC: u64 = 1_000_000_000;
@@ -19,7 +20,7 @@ pub enum Action {
     CompareAndSwap,
     /// A new TTL, which watchers do not see.
     Refresh,
-    /// The directory was created for a node below it. Watchers do not see that.
+    /// The directory was created implicitly, as an ancestor of a new node. Watchers see no event.
     Parent,
     Delete,
     CompareAndDelete,
@@ -61,14 +62,14 @@ pub struct Node {
     pub action: Action,
     pub created: i64,
     pub modified: i64,
-    /// The time of expiry in nanoseconds since 1970; 0 for never.
+    /// The expiry time in Unix nanoseconds; 0 for never.
     pub expires: u64,
     pub lease: i64,
-    /// The record was not written by this API: it counts as a file.
+    /// Whether the value was written outside the v2 API. Such a node counts as a file.
     pub is_foreign: bool,
 }
 
-/// The first line of a record.
+/// The header line of a stored v2 node.
 struct Head {
     is_dir: bool,
     action: Action,
@@ -84,7 +85,7 @@ impl Head {
             "file" => false,
             _ => return None,
         };
-        // Later versions may add actions, and further words.
+        // For forward compatibility, tolerate unknown actions and extra fields.
         let action = Action::named(words.next()?).unwrap_or(Action::Set);
         let (created, expires) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(Head { is_dir, action, created, expires })
@@ -130,7 +131,7 @@ impl Node {
         Node { path, value, action, created, modified, expires, lease, is_foreign: false }
     }
 
-    /// The value of the node's key. `created`: 0 for the revision that writes it.
+    /// Encodes a node as the value of its key. A `created_index` of 0 stands for the revision of this write.
     pub fn record(value: Option<&[u8]>, action: Action, created: i64, expires: u64) -> Bytes {
         let kind = if value.is_some() { "file" } else { "dir" };
         let head = format!("{kind} {} {created} {expires}\n", action.name());
@@ -174,7 +175,7 @@ impl Node {
         format!("{{{}{}}}", self.head(), self.tail())
     }
 
-    /// The node in the event of its deletion at this revision.
+    /// The node's JSON for the event that deletes it at `revision`.
     pub fn deleted_json(&self, revision: i64) -> String {
         let dir = if self.is_dir() { ",\"dir\":true" } else { "" };
         let tail = Node { modified: revision, ..self.clone() }.tail();
@@ -182,7 +183,7 @@ impl Node {
     }
 }
 
-/// Nanoseconds since 1970 at which a TTL in seconds ends.
+/// Converts a TTL in seconds to an expiry time in Unix nanoseconds.
 pub fn expiry(ttl: u64) -> u64 {
     clock::wall_nanos().saturating_add(ttl.saturating_mul(NANOS_PER_SEC)).max(1)
 }

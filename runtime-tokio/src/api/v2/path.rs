@@ -4,24 +4,24 @@ use detcd_core::KeyRange;
 
 /// Everything that this API stores is below this prefix.
 pub const RESERVED: &[u8] = b"/_v2/";
-/// The prefix of a node's path in its key.
+/// A node's key is this prefix followed by the node's path.
 const TREE: &[u8] = b"/_v2/keys";
 /// The key that records the last deletion; see `docs/reference/formats/v2.md`.
 pub const DELETED: Bytes = Bytes::from_static(b"/_v2/deleted");
-/// A key that is written together with each in-order key.
+/// Written together with each in-order key (POST), so that no two keys are named after the same revision.
 pub const ORDERED: Bytes = Bytes::from_static(b"/_v2/ordered");
 
-/// A clean path: empty for the root, else `/a/b`.
+/// A normalized v2 path: empty for the root, otherwise like `/a/b`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Path(Vec<u8>);
 
-/// The prefix of all keys, followed by the first byte after it.
+/// The key and range end that cover all v2 keys.
 pub fn reserved() -> (Bytes, Bytes) {
     (Bytes::from_static(RESERVED), Bytes::from_static(b"/_v20"))
 }
 
 impl Path {
-    /// Removes empty elements and resolves dots.
+    /// Normalizes a path: removes empty segments, and resolves `.` and `..`.
     pub fn clean(raw: &[u8]) -> Path {
         let mut elements: Vec<&[u8]> = Vec::new();
         for element in raw.split(|byte| *byte == b'/') {
@@ -46,7 +46,7 @@ impl Path {
         [TREE, &self.0].concat().into()
     }
 
-    /// The keys of everything below this path.
+    /// The key and range end that cover all descendants of this path.
     pub fn below(&self) -> (Bytes, Bytes) {
         let end = [TREE, &self.0, b"0"].concat();
         ([TREE, &self.0, b"/"].concat().into(), end.into())
@@ -65,7 +65,7 @@ impl Path {
         Path([&self.0[..], b"/", name.as_bytes()].concat())
     }
 
-    /// The directories above this path, without the root, from the top.
+    /// The path's ancestor directories, outermost first, excluding the root.
     pub fn above(&self) -> impl Iterator<Item = Path> + '_ {
         let slashes = self.0.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
         slashes.map(|(at, _)| Path(self.0.get(..at).unwrap_or_default().to_vec()))
@@ -76,7 +76,7 @@ impl Path {
         self.0.strip_prefix(&other.0[..]).is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
     }
 
-    /// Whether an element between `above` and this path begins with `_`, which hides the path from `above`.
+    /// Whether a path segment below `ancestor` starts with `_`, which hides this path from `ancestor`.
     pub fn is_hidden_from(&self, above: &Path) -> bool {
         let rest = self.0.strip_prefix(&above.0[..]).unwrap_or_default();
         rest.windows(2).any(|pair| pair == b"/_")

@@ -1,5 +1,5 @@
-//! Decides what a write does to one state of the tree, or why it is refused. The transaction of the plan is applied only
-//! if everything that the decision depends on is unchanged.
+//! Plans a v2 write against one view of the tree, or rejects it. The plan's transaction commits only if everything that
+//! the plan depends on is unchanged.
 use super::{
     deletion::Deletion,
     error::{Error, Kind},
@@ -19,7 +19,7 @@ pub struct WriteRequest<'a> {
     pub path: &'a Path,
     pub given: &'a Parameters,
     pub kind: Operation,
-    /// When the node expires, in nanoseconds since 1970, and the lease for that; 0 for never.
+    /// The node's expiry time in Unix nanoseconds, which `lease` enforces. Both are 0 without a TTL.
     pub expires: u64,
     pub lease: i64,
 }
@@ -42,9 +42,10 @@ pub struct Plan {
     guards: Guards,
     ops: Vec<RequestOp>,
     pub action: Action,
-    /// The node after the write; its indexes are 0 if they are the revision of the write. For a deletion, the deleted node.
+    /// The node after the write, or the deleted node. An index of 0 stands for the revision of the write.
     pub node: Node,
-    /// The node before the write. The outer `None`: it is known only from the response to the last put.
+    /// The node before the write; `Some(None)` if there was none. `None` means that it must be read from the last put's
+    /// response.
     pub prev: Option<Option<Node>>,
 }
 
@@ -62,7 +63,7 @@ impl Plan {
 #[derive(Debug)]
 pub enum PlanError {
     Refused(Error),
-    /// The remnants of this expired directory must be removed first.
+    /// The orphaned descendants of this expired directory must be deleted first.
     Remnants(Path),
 }
 
@@ -83,8 +84,7 @@ pub fn plan(keyspace: &Keyspace, request: &WriteRequest<'_>) -> Result<Plan, Pla
         Operation::Set => planner.set(),
         Operation::Create => planner.create(request.path.clone()),
         Operation::CreateInOrder => {
-            // Of two in-order writes, the second is planned after the first was applied. So names ascend with their
-            // revisions.
+            // This guard makes a concurrent in-order write conflict and replan, so that names ascend with revisions.
             let seen = keyspace.get(&ORDERED, 0).map_or(0, |record| record.mod_revision());
             planner.guards.unchanged(ORDERED, seen);
             planner.ops.push(txn::put(ORDERED, Bytes::new(), 0));
@@ -109,7 +109,7 @@ impl Planner<'_> {
         Error::new(kind, cause, self.keyspace.revision())
     }
 
-    /// Creates the missing directories above the path.
+    /// Creates the path's missing ancestor directories.
     fn make_parents(&mut self, path: &Path) -> Result<(), PlanError> {
         let mut is_new = false;
         for above in path.above() {
@@ -129,7 +129,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Requires that no remnants of an expired directory lie below a new node.
+    /// Requires that a new node has no descendants left over from an expired directory.
     fn require_nothing_below(&mut self, path: &Path) -> Result<(), PlanError> {
         if self.keyspace.range(&path.range_below(), 0).next().is_some() {
             return Err(PlanError::Remnants(path.clone()));
@@ -138,7 +138,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Writes the node with the requested TTL. `created`: 0 for the revision of the write.
+    /// Finishes the plan with a put of the node, with the requested TTL. A `created_index` of 0 stands for the revision
+    /// of the write.
     fn put(
         self,
         path: Path,
@@ -173,10 +174,10 @@ impl Planner<'_> {
         match &found {
             None => self.guards.absent(&path),
             Some(node) if node.is_foreign || self.request.given.refresh => self.guards.node(node),
-            // Other writers may change the value meanwhile.
+            // Require only that the node is still a file: a concurrent change of its value is no conflict.
             Some(_) => self.guards.is_file(&path),
         }
-        // An expired directory may have left something below the path.
+        // An expired directory may have left orphaned keys under this path.
         if self.request.given.dir || found.is_none() {
             self.require_nothing_below(&path)?;
         }
@@ -222,7 +223,7 @@ impl Planner<'_> {
         Ok(self.replace(node, Action::CompareAndSwap))
     }
 
-    /// Replaces a node. It keeps its index of creation, and its value if only the TTL is new.
+    /// Replaces a node, keeping its `createdIndex`. A TTL refresh keeps the value too.
     fn replace(self, node: Node, action: Action) -> Plan {
         let given = self.request.given;
         let value = match &node.value {
@@ -266,7 +267,7 @@ impl Planner<'_> {
         Ok(self.remove(node, Action::Delete))
     }
 
-    /// Requires a directory without children. Remnants of expired directories do not count.
+    /// Requires a directory without children. Orphaned descendants of expired directories do not count.
     fn require_empty(&mut self, path: &Path) -> Result<(), PlanError> {
         if let Some(record) = self.keyspace.range(&path.range_below(), 0).next() {
             return Err(match tree::missing_above(self.keyspace, record) {

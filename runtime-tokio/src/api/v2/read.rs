@@ -1,5 +1,5 @@
-//! GET of keys. A directory is written piece by piece from one frozen state, so a large tree takes no memory.
-//! Workers write all pieces but the first, and that one too if its values may not be cached.
+//! GET of `/v2/keys`. A directory listing is streamed in chunks from one immutable view, so a large tree is never
+//! buffered. Workers encode the chunks; the first chunk is encoded inline unless its values may miss the page cache.
 use super::{
     Api, Session, error::Error, event::IndexHeaders, form::Parameters, node::Node, path::Path, tree,
 };
@@ -13,12 +13,12 @@ use hyper::body::Frame;
 use std::convert::Infallible;
 use tonic::body::Body;
 
-/// A piece ends after this many bytes or visited records.
+/// A listing chunk ends after `CHUNK_BYTES` bytes or `CHUNK_RECORDS` visited records.
 const PIECE_BYTES: usize = 64 * 1024;
 const PIECE_RECORDS: usize = 4096;
 
 impl Api {
-    /// Serves a GET without `wait`. `caller`: the member, acting for a user who may read the tree.
+    /// Serves a GET without `wait`. The user of `session` must be permitted to read the v2 tree.
     pub async fn read(
         &self,
         caller: &Session,
@@ -47,18 +47,18 @@ impl Api {
     }
 }
 
-/// The JSON of a node and what is below it, in the order of names. Skips hidden nodes and remnants of expired
+/// Encodes a node and its descendants as JSON, sorted by name. Skips hidden nodes and the orphans of expired
 /// directories.
 struct Listing {
     keyspace: Keyspace,
     is_recursive: bool,
-    /// The directories around the next node.
+    /// The stack of directories being listed, innermost last.
     levels: Vec<Level>,
     json: String,
 }
 
 struct Level {
-    /// The start of the children's keys.
+    /// The key prefix of this directory's children.
     prefix: Bytes,
     rest: KeyRange,
     has_children: bool,
@@ -91,7 +91,7 @@ impl Listing {
         Listing { keyspace, is_recursive, levels, json }
     }
 
-    /// The next piece of the JSON; `None` at the end.
+    /// Returns the next chunk of JSON, or `None` once the listing is complete.
     fn next_piece(&mut self) -> Option<Bytes> {
         let mut visited = 0;
         while self.json.len() < PIECE_BYTES && visited < PIECE_RECORDS && !self.levels.is_empty() {
@@ -101,8 +101,8 @@ impl Listing {
         (!json.is_empty() || !self.levels.is_empty()).then(|| escape_markup(json.into_bytes()).into())
     }
 
-    /// Adds children of the innermost directory, up to one that must be entered or left. Returns the number of records
-    /// visited.
+    /// Appends children of the innermost directory until it ends, a subtree must be entered or skipped, or the chunk is
+    /// full. Returns the number of records visited.
     fn list(&mut self) -> usize {
         let Some(level) = self.levels.last_mut() else { return 0 };
         let mut visited = 0;
