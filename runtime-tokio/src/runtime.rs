@@ -22,7 +22,7 @@ use std::{
     task::Waker,
 };
 
-/// Clock, disk, network and threads. Cheap to clone.
+/// The production runtime: clock, disk, network and threads. Cheap to clone.
 #[derive(Clone)]
 pub struct Tokio(Arc<Shared>);
 
@@ -32,7 +32,7 @@ struct Shared {
     net: Net,
     reactors: Arc<Reactors>,
     hashers: Hashers,
-    /// That of the member which started last.
+    /// The handoff between the consensus and WAL threads of the most recently started member.
     handoff: Mutex<Arc<Handoff>>,
     recorder: Option<Recorder>,
     archiving: Option<Archiving>,
@@ -43,7 +43,7 @@ impl Tokio {
         Tokio::of_server(disk, net, reactors, None, None)
     }
 
-    /// A runtime with a recorder and an archive for the member that starts on it.
+    /// Creates a runtime with an optional recorder and archive for its member.
     pub fn of_server(
         disk: DataDir,
         net: Net,
@@ -110,7 +110,7 @@ impl Runtime for Tokio {
         tokio::time::sleep_until(self.0.clock.instant(at).into()).await;
     }
 
-    /// Lets the reactor serve connections in between. A task that only wakes itself does not ensure that.
+    /// Yields so that the reactor polls its sockets. A task that only wakes itself does not ensure that.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }
@@ -190,7 +190,7 @@ impl Runtime for Tokio {
     }
 
     fn note_steps(&self, ended: &[(Step, Moment)]) {
-        // Zero stands for a turn that did not take place.
+        // `Moment(0)` marks a step whose turn never ran.
         let ended = ended.iter().filter(|(_, at)| *at > Moment(0));
         steps::note(ended.map(|(step, at)| (*step, self.0.clock.instant(*at))));
     }

@@ -1,4 +1,4 @@
-//! The driver's conformance suite for runtimes, on temporary folders and loopback sockets.
+//! Runs the driver's runtime conformance suite on tokio, with temporary directories and loopback sockets.
 #![allow(clippy::unwrap_used)]
 
 use detcd_core::{ClusterId, Member, MemberId};
@@ -115,7 +115,7 @@ fn links_and_calls() {
         conformance::calls(&group.members).await;
         group.stops[1].cut();
         detcd_driver::Net::set_peers(detcd_driver::Runtime::net(&group.members[1].rt), &[], &[]);
-        // The listener's task ends at its next poll.
+        // Give the stopped listener's task time to be polled and exit.
         tokio::time::sleep(Duration::from_millis(50)).await;
         conformance::unreachable(&group.members).await;
     };

@@ -1,7 +1,8 @@
 //! Batches the wake-ups between a reactor and the core.
 //!
-//! Waking another thread costs a system call, and the woken thread may preempt the caller at once. With a wake-up for each
-//! request, both threads work in batches of one or two. So each reactor has a task that performs a list of wake-ups.
+//! Waking another thread costs a system call, and the woken thread may preempt the caller immediately. With a wake-up
+//! per request, both threads would work in batches of one or two. So each reactor has a task that performs queued
+//! wake-ups together.
 use futures_util::task::AtomicWaker;
 use std::{
     cell::OnceCell,
@@ -21,7 +22,7 @@ thread_local! {
     static OF_THIS_THREAD: OnceCell<Arc<Relay>> = const { OnceCell::new() };
 }
 
-/// Wakes `waker` after the tasks that are ready on this reactor; immediately on any other thread.
+/// On a reactor thread, defers the wake-up until the ready tasks have run. On any other thread, wakes immediately.
 pub fn wake_after_ready_tasks(waker: Waker) {
     OF_THIS_THREAD.with(|relay| match relay.get() {
         Some(relay) => relay.wake_all([waker]),
@@ -34,13 +35,13 @@ impl Relay {
         self.wakers.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Lets the reactor perform these wake-ups.
+    /// Queues `wakers` for the reactor's relay task to wake.
     pub fn wake_all(&self, wakers: impl IntoIterator<Item = Waker>) {
         self.lock().extend(wakers);
         self.task.wake();
     }
 
-    /// The task on the reactor. Never ends.
+    /// Runs the relay task, which wakes the queued wakers on its reactor. Never returns.
     pub async fn run(self: Arc<Self>) {
         assert!(OF_THIS_THREAD.with(|relay| relay.set(self.clone())).is_ok(), "a reactor has one relay");
         let mut taken = Vec::new();

@@ -1,4 +1,4 @@
-//! Keys and certificates in files that can change while the member runs.
+//! Reloads key and certificate files that change while the member runs.
 use crate::process::{clock, log::log};
 use detcd_driver::Level;
 use std::{
@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const DAY_SECS: u64 = 24 * 60 * 60;
-/// Days before the end of validity at which the log warns.
+/// A warning is logged this many days before a certificate expires.
 const WARNINGS: [u64; 3] = [30, 7, 1];
 
-/// The content of some files, read by a function.
+/// A value that is parsed from files, and can be reloaded when they change.
 pub struct FromFiles<T, E> {
     files: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, E> + Send + Sync>,
@@ -28,20 +28,20 @@ pub struct FromFiles<T, E> {
     last: Mutex<Attempt<E>>,
 }
 
-/// Device, inode, length and time of the last change, after following symbolic links: Kubernetes replaces a secret by
-/// changing a link above its files. `None` for a missing file.
+/// A file's device, inode, length and mtime; `None` if it is missing. Symlinks are followed, because Kubernetes updates
+/// a secret by swapping a symlinked parent directory.
 type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 /// The last attempt to read the files.
 struct Attempt<E> {
-    /// The stamps of the files, taken before reading, so that a later change is noticed.
+    /// The files' metadata, taken before reading them, so that any later change is detected.
     stamps: Vec<Stamp>,
     error: Option<E>,
-    /// Number of attempts with this error.
+    /// The number of consecutive attempts that failed with `error`.
     failures: u64,
 }
 
-/// The result of looking at the files again.
+/// The outcome of [`Reloadable::reload`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reloaded<E> {
     Unchanged,
@@ -72,8 +72,8 @@ impl<T, E: Clone + PartialEq> FromFiles<T, E> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reads the files again if they changed, if the last attempt failed, or if `is_forced`. An error is reported when it
-    /// repeats: a certificate and its key are replaced one after the other.
+    /// Rereads the files if they changed, if the last attempt failed, or if `is_forced`. Unless forced, an error is
+    /// reported only on its second occurrence, because a certificate and its key are not replaced atomically.
     pub fn reload(&self, is_forced: bool) -> Reloaded<E> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.files);
@@ -96,7 +96,8 @@ impl<T, E: Clone + PartialEq> FromFiles<T, E> {
         }
     }
 
-    /// Like [`FromFiles::reload`], and logs the result. `name`: the content, such as "the keys of signed tokens".
+    /// Calls [`Reloadable::reload`] and logs the outcome. `name` describes the files, such as "the keys of signed
+    /// tokens".
     pub fn reload_and_log(&self, is_forced: bool, name: &str)
     where
         E: fmt::Display,
@@ -111,17 +112,18 @@ impl<T, E: Clone + PartialEq> FromFiles<T, E> {
     }
 }
 
-/// The end of validity of a file's certificate; of a bundle, the earliest.
+/// The expiry time of a certificate file. For a bundle, the earliest expiry counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiry {
     pub file: String,
-    /// Seconds since 1970.
+    /// The expiry time in seconds since the Unix epoch.
     pub at_secs: u64,
 }
 
 /// Keys or certificates that a [`Reloader`] keeps current.
 pub trait Reload: Send + Sync {
-    /// Reads the files if they changed or if `is_forced`. Keeps the old content if the new is invalid, and logs it.
+    /// Rereads the files if they changed or if `is_forced`. If they are invalid, logs the error and keeps the old
+    /// content.
     fn reload(&self, is_forced: bool);
 
     fn expiries(&self) -> Vec<Expiry> {
@@ -129,8 +131,8 @@ pub trait Reload: Send + Sync {
     }
 }
 
-/// Looks for changes every second, on a thread of its own that ends on drop. The thread answers a request once it has
-/// reloaded.
+/// Polls files for changes every second, on a dedicated thread that exits when this handle is dropped. The thread acks
+/// each forced reload once it is done.
 pub struct Reloader(mpsc::Sender<oneshot::Sender<()>>);
 
 impl Reloader {
@@ -147,7 +149,7 @@ impl Reloader {
                 };
                 items.iter().for_each(|item| item.reload(request.is_some()));
                 if let Some(request) = request {
-                    // The caller may have gone.
+                    // The caller may have stopped waiting for the ack.
                     request.send(()).ok();
                 }
             }
@@ -158,7 +160,7 @@ impl Reloader {
     /// Reads all files again, as after SIGHUP.
     pub async fn reload_all(&self) {
         let (request, done) = oneshot::channel();
-        // The thread lives as long as `self`.
+        // Sending cannot fail: the reload thread lives as long as `self`.
         self.0.send(request).ok();
         done.await.ok();
     }
@@ -206,7 +208,7 @@ mod tests {
     }
 
     fn replace(path: &Path, content: &str) {
-        // The new file has another inode, whatever the resolution of its times.
+        // Renaming changes the inode, so the change is detected even with a coarse mtime.
         let new = path.with_extension("new");
         fs::write(&new, content).unwrap();
         fs::rename(&new, path).unwrap();
@@ -233,7 +235,7 @@ mod tests {
         };
         let number = FromFiles::open(vec![file.clone()], read).unwrap();
         assert_eq!((*number.current(), number.reload(false)), (1, Reloaded::Unchanged));
-        // The layout of a Kubernetes secret.
+        // Swap the directory symlink, as Kubernetes does to update a secret.
         symlink("2", path("new")).unwrap();
         fs::rename(path("new"), path("data")).unwrap();
         assert_eq!((number.reload(false), *number.current()), (Reloaded::Changed, 2));

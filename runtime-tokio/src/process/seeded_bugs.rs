@@ -1,15 +1,16 @@
-//! Bugs of this runtime, to see whether tests find them. Without the feature `seeded-bugs` there are none.
+//! Seeded bugs of the tokio runtime, which check that tests detect them. They need the feature `seeded-bugs`.
 use std::{env, fs, io, io::Write as _, sync::OnceLock, thread, time::Duration};
 
-/// If set, members accept certificates with every name, whatever `--peer-cert-allowed-cn` and its relatives list.
+/// If this environment variable is set, members ignore `--peer-cert-allowed-cn` and the related flags, and accept any
+/// name in a certificate.
 const ALLOWS_EVERY_NAME: &str = "DETCD_ALLOWS_EVERY_NAME";
 
 pub fn allows_every_name() -> bool {
     cfg!(feature = "seeded-bugs") && env::var_os(ALLOWS_EVERY_NAME).is_some()
 }
 
-/// Milliseconds. If set, files keep unsynced writes in memory, and each sync takes this much longer: `kill -9` has the effect
-/// of a power failure.
+/// If this environment variable is set, unsynced writes stay in process memory, so `kill -9` acts like a power loss.
+/// Its value is an extra delay for each fsync, in milliseconds.
 const FORGETS: &str = "DETCD_DISK_FORGETS";
 
 fn sync_takes() -> Option<Duration> {
@@ -28,7 +29,7 @@ fn sync_takes() -> Option<Duration> {
 pub struct Unsynced(Vec<u8>);
 
 impl Unsynced {
-    /// Buffers the bytes if the variable is set; returns whether it did.
+    /// Buffers `bytes` if `DETCD_DISK_FORGETS` is set; returns whether it did.
     pub fn takes(&mut self, bytes: &[u8]) -> bool {
         let forgets = sync_takes().is_some();
         if forgets {

@@ -1,4 +1,4 @@
-//! Where the time of a call goes: the driver notes the end of each step on the task that serves the call.
+//! The latency breakdown of a call: the driver records when each step ends, on the task that serves the call.
 use detcd_driver::Step;
 use std::{
     cell::Cell,
@@ -14,7 +14,7 @@ const NAMES: [&str; 6] = ["received", "queued", "confirmed", "replicated", "appl
 pub struct Steps {
     /// When each step ended. `None` for steps that the call did not have.
     ended: [Option<Instant>; NAMES.len()],
-    /// The records that the reads of the call have visited.
+    /// The number of keyspace records that the call's reads have visited.
     pub visited: usize,
 }
 
@@ -38,7 +38,7 @@ impl TimedStep {
 }
 
 impl Steps {
-    /// The finished steps of a call that began at this time. Each ends where the next one begins.
+    /// The finished steps of a call that began at `started_at`. Each step starts where the previous step ended.
     pub fn timed(&self, begun: Instant) -> impl Iterator<Item = TimedStep> {
         let mut last = begun;
         NAMES.iter().zip(self.ended).filter_map(move |(name, ended)| {
@@ -48,7 +48,7 @@ impl Steps {
     }
 }
 
-/// Notes steps of the current call.
+/// Records the end times of steps of the current call.
 pub fn note(ended: impl Iterator<Item = (Step, Instant)>) {
     let mut steps = CURRENT.get();
     for (step, at) in ended {
@@ -59,12 +59,12 @@ pub fn note(ended: impl Iterator<Item = (Step, Instant)>) {
     CURRENT.set(steps);
 }
 
-/// Notes records that the current call has visited.
+/// Adds to the current call's count of visited keyspace records.
 pub fn note_visited(records: usize) {
     CURRENT.set(Steps { visited: CURRENT.get().visited.saturating_add(records), ..CURRENT.get() });
 }
 
-/// Runs `work` as a part of the call with these steps.
+/// Runs `work` with `steps` installed as this thread's current steps.
 fn within<T>(steps: &mut Steps, work: impl FnOnce() -> T) -> T {
     let outer = CURRENT.replace(*steps);
     let done = work();
@@ -72,8 +72,8 @@ fn within<T>(steps: &mut Steps, work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// Runs a call, and passes its steps to `ended` when this is dropped. A call that has not finished by then is dropped
-/// first, and its notes still count.
+/// A future that runs a call, and passes the call's steps to `on_end` when dropped. An unfinished call is dropped
+/// first, so that steps recorded by its destructors still count.
 pub struct Followed<'a, F, E: FnMut(Steps)> {
     call: Pin<&'a mut Option<F>>,
     steps: Steps,

@@ -1,4 +1,4 @@
-//! Two-phase shutdown: first calls finish and streams end, then connections are closed.
+//! Two-phase shutdown: first drain calls and streams, then close the connections.
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -10,7 +10,7 @@ enum Phase {
 
 pub struct Stop(watch::Sender<Phase>);
 
-/// The receiving half. Dropping [`Stop`] triggers both phases.
+/// The receiver of the shutdown signal. Dropping [`Stop`] triggers both shutdown phases.
 #[derive(Clone)]
 pub struct Stopping(watch::Receiver<Phase>);
 

@@ -24,13 +24,13 @@ use tokio::{
 static TIDY: OnceLock<fn()> = OnceLock::new();
 const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Every thread that starts after this calls `tidy` periodically, between its tasks. An allocator keeps free memory for each
-/// thread, and only the thread itself can give it back.
+/// Sets a hook that every thread started afterwards calls periodically, between its tasks. The allocator caches free
+/// memory per thread, and only the owning thread can release it.
 pub fn tidy_with(tidy: fn()) {
     TIDY.set(tidy).expect("a program says this once");
 }
 
-/// Calls the function of [`tidy_with`] periodically on the current thread. Never ends.
+/// Calls the hook from [`set_memory_trim_hook`] periodically on the current thread. Never returns.
 pub async fn keep_tidy() {
     let Some(tidy) = TIDY.get() else { return pending().await };
     loop {
@@ -39,18 +39,19 @@ pub async fn keep_tidy() {
     }
 }
 
-/// The threads that carry connections. They end on drop.
+/// The event-loop threads that serve connections. They exit when this is dropped.
 pub struct Reactors {
     handles: Vec<Handle>,
     relays: Vec<Arc<Relay>>,
     next: AtomicUsize,
-    /// Started on first use: a proxy has no core.
+    /// The consensus thread. It starts on first use, because a proxy does not need it.
     consensus: OnceLock<(Handle, oneshot::Sender<()>)>,
     _stop: Vec<oneshot::Sender<()>>,
 }
 
 impl Reactors {
-    /// Half of the cores, at most four: the log writer and other tasks that may block have threads of their own.
+    /// The number of reactors to start: half of the CPUs, at most four. The WAL writer and other blocking tasks have
+    /// dedicated threads.
     pub fn count_for_this_machine() -> usize {
         thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 4))
     }
@@ -65,7 +66,8 @@ impl Reactors {
         Ok(Reactors { handles, relays, next: AtomicUsize::new(0), consensus: OnceLock::new(), _stop: stops })
     }
 
-    /// The thread of the core and the peer links. No client connection is served on it, at any number of CPUs.
+    /// The thread that runs the core and the peer links. It never serves client connections, however few CPUs there
+    /// are.
     pub fn consensus(&self) -> &Handle {
         let start = || {
             start_reactor("consensus".to_string())
@@ -78,7 +80,8 @@ impl Reactors {
     pub fn wake_together(&self, wakers: &mut Vec<Waker>) {
         match &self.relays[..] {
             [only] if wakers.len() > 1 => only.wake_all(wakers.drain(..)),
-            // A waker does not tell its reactor. With several reactors there are idle cores, so none is preempted.
+            // A waker does not reveal its reactor, so wake it directly. Several reactors imply idle CPUs, so no thread
+            // is preempted.
             _ => wakers.drain(..).for_each(Waker::wake),
         }
     }
@@ -102,7 +105,7 @@ pub(crate) fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender
     thread::Builder::new().name(name).spawn(move || {
         // An error means that the sender was dropped.
         runtime.block_on(stopped).ok();
-        // Does not wait for a hanging name lookup.
+        // Shut down without waiting for a blocked DNS lookup.
         runtime.shutdown_background();
     })?;
     Ok((handle, stop))

@@ -19,21 +19,21 @@ use tokio::{
     task::yield_now,
 };
 
-/// The same at any number of CPUs: workers also wait for the disk. Together they weigh less than half a serving thread
-/// in the kernel's scheduler.
+/// The number of workers. It ignores the CPU count, because workers also wait for the disk. Their combined scheduler
+/// weight is less than half that of a serving thread.
 const THREADS: usize = 4;
-/// Work on more bytes than this would hold up the other connections of a reactor.
+/// Maximum bytes to process inline on a reactor. More would stall the reactor's other connections.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 const FREED_BY_WORKER_BYTES: usize = 4 << 20;
 
 static RUN_QUEUE: Mutex<VecDeque<Arc<Job>>> = Mutex::new(VecDeque::new());
 /// One permit for each job in the run queue.
 static RUNNABLE: Semaphore = Semaphore::const_new(0);
-/// Work that never yields leaves one worker to the jobs that do.
+/// Limits the jobs that never yield, so that one worker remains for the jobs that do yield.
 static UNSLICED: Semaphore = Semaphore::const_new(THREADS - 1);
 
 struct Job {
-    /// `None` once the job has finished.
+    /// The job's future; `None` once it has finished.
     task: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
     is_queued: AtomicBool,
 }
@@ -84,35 +84,36 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     Arc::new(Job { task: Mutex::new(Some(Box::pin(task))), is_queued: AtomicBool::new(false) }).wake();
 }
 
-/// Runs a job on the workers. Dropping this future drops the job there, at its next yield.
+/// Runs a job on the workers. Dropping the returned future cancels the job at its next yield; a worker drops it.
 pub async fn run<T: Send + 'static>(job: impl Future<Output = T> + Send + 'static) -> T {
     let (mut sender, receiver) = oneshot::channel();
     spawn(async move {
         tokio::select! {
             biased;
             () = sender.closed() => {}
-            // An error means that the caller has just left.
+            // Sending fails only if the caller was just cancelled.
             output = job => drop(sender.send(output)),
         }
     });
     receiver.await.expect("the job does not panic")
 }
 
-/// Does work that takes time in proportion to `bytes`: immediately if they are few, else on a worker. The work does not
-/// start once this future is dropped.
+/// Runs `work`, whose cost is proportional to `bytes`: inline if small, else on a worker. The work does not start once
+/// the returned future is dropped.
 pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
     if bytes <= SHORT_BYTES_MAX {
         return work();
     }
     run(async move {
-        // Waiting here lets a worker free what cancelled work has captured.
+        // Wait for the permit inside the job, so that a worker frees the captured data if the work is cancelled.
         let _permit = UNSLICED.acquire().await.expect("nothing closes it");
         work()
     })
     .await
 }
 
-/// Shares a buffer. If it is large, a worker frees it: returning its pages to the kernel takes milliseconds.
+/// Converts a buffer to `Bytes`. A large buffer is freed on a worker, because returning its pages to the kernel takes
+/// milliseconds.
 pub fn share(buffer: Vec<u8>) -> Bytes {
     struct FreedByWorker(Vec<u8>);
     impl AsRef<[u8]> for FreedByWorker {

@@ -1,5 +1,5 @@
-//! The gRPC codec. tonic's own reserves 8 KiB twice for every call and copies large answers again and again while they
-//! grow; this one allocates the needed size once.
+//! The gRPC codec. It allocates the needed size once, whereas tonic's codec reserves 8 KiB twice per call and
+//! repeatedly copies large responses as they grow.
 use prost::Message;
 use std::marker::PhantomData;
 use tonic::{
@@ -7,7 +7,7 @@ use tonic::{
     codec::{BufferSettings, DecodeBuf, EncodeBuf},
 };
 
-/// Initial buffer size in bytes. Most requests and answers fit, with gRPC's five-byte header.
+/// Initial buffer size in bytes. Most requests and responses fit, with gRPC's five-byte header.
 const USUAL_BYTES: usize = 512;
 /// A stream of messages is flushed in chunks of about this many bytes.
 const PIECE_BYTES: usize = 32 * 1024;

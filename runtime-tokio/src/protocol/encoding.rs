@@ -1,4 +1,4 @@
-//! gzip for metrics pages. Prometheus asks for it, and the text shrinks to a tenth.
+//! gzip compression of metrics pages. Prometheus requests it, and a page shrinks to a tenth.
 use crate::{process::workers, protocol::response::Answer};
 use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, header};
@@ -20,7 +20,7 @@ pub async fn compress(response: Answer, request: &HeaderMap) -> Answer {
     Answer::from_parts(head, Full::from(compressed.await))
 }
 
-/// Of `gzip` and `identity`, the higher weight wins, and `identity` wins a tie, as in Prometheus's Go library.
+/// Whether `Accept-Encoding` weighs `gzip` above `identity`. A tie goes to `identity`, as in Prometheus's Go library.
 fn prefers_gzip(request: &HeaderMap) -> bool {
     let weight = |wanted: &str| {
         let lists = request.get_all(header::ACCEPT_ENCODING).iter().filter_map(|list| list.to_str().ok());

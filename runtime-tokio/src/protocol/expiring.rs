@@ -1,7 +1,8 @@
-//! Ends a response that is stalled by flow control at its deadline, and with it its hold on a view.
+//! Aborts a response that is still stalled by flow control at its deadline, which releases the view that it holds.
 //!
-//! hyper does not poll a body while the client does not read, so the body cannot end itself. It registers its deadline
-//! with the task that sends it instead. Dropping that task resets the HTTP/2 stream, or closes the HTTP/1 connection.
+//! hyper does not poll a body while the client does not read, so the body cannot time itself out. Instead, it registers
+//! its deadline with the task that sends it. Dropping that task resets the HTTP/2 stream, or closes the HTTP/1
+//! connection.
 use hyper::rt::Executor;
 use pin_project_lite::pin_project;
 use std::{
@@ -13,7 +14,7 @@ use std::{
 };
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The time after the deadline in which a body that is not stalled sends its status.
+/// Extra time after the deadline, so that a response that is not stalled can still send its status.
 const GRACE: Duration = Duration::from_millis(100);
 
 struct Expiry {
@@ -22,11 +23,12 @@ struct Expiry {
 }
 
 thread_local! {
-    /// Carries an expiry from a handler to the [`Expiring`] that polls it. hyper offers no other path between them.
+    /// Passes a deadline from a handler to the [`DeadlineTask`] that polls the handler. hyper offers no other path
+    /// between them.
     static REGISTERED: Cell<Option<Box<Expiry>>> = const { Cell::new(None) };
 }
 
-/// Ends the current task shortly after `deadline`, unless the result has been dropped by then.
+/// Aborts the current task shortly after `deadline`, unless the returned guard has been dropped by then.
 pub fn expire_at(deadline: Instant) -> Arc<()> {
     let body = Arc::new(());
     let timer = Box::pin(sleep_until(deadline.checked_add(GRACE).unwrap_or(deadline)));
@@ -35,7 +37,7 @@ pub fn expire_at(deadline: Instant) -> Arc<()> {
 }
 
 pin_project! {
-    /// The task of an HTTP/2 stream, or of a connection.
+    /// Wraps the task of an HTTP/2 stream or of a connection, and aborts it at the deadline from [`expire_at`].
     pub struct Expiring<F> {
         #[pin]
         task: F,
@@ -54,7 +56,7 @@ impl<F: Future<Output = ()>> Future for Expiring<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        // A task without this wrapper may have left an expiry.
+        // Discard any stale deadline that an unwrapped task left on this thread.
         REGISTERED.take();
         let polled = this.task.poll(context);
         if let Some(expiry) = REGISTERED.take() {
@@ -70,7 +72,7 @@ impl<F: Future<Output = ()>> Future for Expiring<F> {
     }
 }
 
-/// Runs each stream as an [`Expiring`] task.
+/// An executor that runs each HTTP/2 stream as a [`DeadlineTask`].
 #[derive(Clone)]
 pub struct ExpiringStreams<E>(pub E);
 

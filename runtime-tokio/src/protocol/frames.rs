@@ -6,14 +6,14 @@ use prost::Message;
 use std::error::Error;
 use tonic::Status;
 
-/// The bytes before a message: a flag and the length.
+/// The size of a gRPC frame header: a compression flag and a four-byte message length.
 pub const HEAD: usize = 5;
 
 /// A request may exceed `--max-request-bytes` by this much on the wire, as in etcd.
 pub(crate) const OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// Under a memory limit, hyper gets copies of this length: a slice would keep its whole buffer. A shorter response takes
-/// no more than such a piece, and is not guarded.
+/// Under a memory limit, a response goes to hyper in copied chunks of this size, because a slice would pin the whole
+/// buffer. A shorter response costs no more than one chunk, so `api::grpc::unread` does not track it.
 pub const PIECE_BYTES: usize = 16 << 10;
 
 /// Splits off the next chunk of a body. h2 gives a stream as much of the connection's window as it has buffered, so a large
@@ -23,7 +23,7 @@ pub fn next_chunk(frame: &mut Bytes) -> Bytes {
     if frame.len() <= CHUNK_BYTES { std::mem::take(frame) } else { frame.split_to(CHUNK_BYTES) }
 }
 
-/// An uncompressed message with its header. An error if it is too long for gRPC.
+/// Encodes `message` as an uncompressed gRPC frame. Fails if it is too long for gRPC.
 pub fn frame(message: &impl Message) -> Result<Bytes, Status> {
     let mut frame = Vec::with_capacity(HEAD + message.encoded_len());
     frame.resize(HEAD, 0);
@@ -32,8 +32,8 @@ pub fn frame(message: &impl Message) -> Result<Bytes, Status> {
     Ok(frame.into())
 }
 
-/// Writes the flag and the length of a message that begins at `at`, after room for them, and ends `more` bytes after
-/// the end of `bytes`. An error if it is too long for gRPC.
+/// Fills in the frame header reserved at `offset`. The message is the rest of `bytes`, plus `trailing_len` bytes that
+/// follow separately. Fails if it is too long for gRPC.
 pub fn set_head(bytes: &mut [u8], at: usize, more: usize) -> Result<(), Status> {
     let len = bytes.len() - at - HEAD + more;
     let Ok(short) = u32::try_from(len) else {
@@ -46,17 +46,17 @@ pub fn set_head(bytes: &mut [u8], at: usize, more: usize) -> Result<(), Status> 
     Ok(())
 }
 
-/// The bytes before an uncompressed message of this length.
+/// The frame header of an uncompressed message of `len` bytes.
 ///
 /// # Panics
-/// If it is too long for gRPC.
+/// If the message is too long for gRPC.
 pub fn head(len: usize) -> [u8; HEAD] {
     let [a, b, c, d] = u32::try_from(len).expect("the message is short").to_be_bytes();
     [0, a, b, c, d]
 }
 
-/// Reads a body to its end and returns its first message, still framed. One that arrives in one piece is not copied.
-/// A long one must be admitted with its length; the result of `admit` is held until it is complete.
+/// Reads a body to its end and returns its first message, still framed. A message that arrives in one chunk is not
+/// copied. Buffering a long message requires `admit(length)` to succeed; its result is held until the body is complete.
 pub async fn collect<B, T>(mut body: B, admit: impl Fn(usize) -> Result<T, Status>) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -77,7 +77,7 @@ where
                 admitted = Some(admit(whole.capacity())?);
             }
         }
-        // Most requests arrive in one part, and polling for another takes several locks.
+        // Most requests arrive in one chunk, and polling the body again takes several locks.
         if body.is_end_stream() {
             break;
         }
@@ -85,8 +85,8 @@ where
     Ok(if whole.is_empty() { first } else { whole.into() })
 }
 
-/// Appends the next part of a stream of messages to `kept`, without what follows the first message: a client can go on
-/// sending after its only request.
+/// Appends a body chunk to `buffer`, and discards anything after the first message: a client can keep sending after its
+/// unary request.
 pub fn keep_first(kept: &mut Vec<u8>, part: &[u8]) {
     let (head, rest) = part.split_at(part.len().min(HEAD.saturating_sub(kept.len())));
     kept.extend(head);
@@ -98,13 +98,13 @@ pub fn keep_first(kept: &mut Vec<u8>, part: &[u8]) {
     }
 }
 
-/// The message of a frame. `None` if it is compressed, or if `frame` is not exactly one.
+/// The payload of a gRPC frame. `None` if it is compressed, or if `frame` is not exactly one frame.
 pub fn message(frame: &Bytes) -> Option<Bytes> {
     let (&[flag, ref length @ ..], message) = frame.split_first_chunk::<HEAD>()?;
     (flag == 0 && u32::from_be_bytes(*length) as usize == message.len()).then(|| frame.slice(HEAD..))
 }
 
-/// The content of field 1, if a message begins with it and it has a length. The rest of the message may be missing.
+/// The content of protobuf field 1, if it is length-delimited and comes first. The rest of `message` may be truncated.
 pub fn first_field(message: &[u8]) -> Option<&[u8]> {
     const TAG: u8 = (1 << 3) | 2;
     let mut rest = message.strip_prefix(&[TAG])?;
@@ -112,7 +112,7 @@ pub fn first_field(message: &[u8]) -> Option<&[u8]> {
     rest.get(..length)
 }
 
-/// Follows gRPC's framing: a flag byte, four bytes of length, the message.
+/// Tracks the message boundaries in a gRPC stream. Each frame is a flag byte, a four-byte length and the message.
 #[derive(Default)]
 pub struct FrameScanner {
     /// The part of the next header received so far.
@@ -120,7 +120,7 @@ pub struct FrameScanner {
     head_len: usize,
     /// Bytes left in the current message.
     rest: usize,
-    /// Headers since the last call of [`FrameScanner::counted`].
+    /// The number of frame headers seen since the last [`FrameScanner::take_counts`].
     heads: u64,
 }
 
@@ -162,13 +162,15 @@ impl FrameScanner {
         self.head_len == 0 && self.rest == 0
     }
 
-    /// Returns how many messages begin in the next bytes of the stream, and the bytes without headers.
+    /// Scans the next bytes of the stream. Returns the number of messages that begin in them, and the number of payload
+    /// bytes.
     pub fn count(&mut self, bytes: &[u8]) -> (u64, u64) {
         self.longer_than(usize::MAX, bytes);
         self.counted(bytes)
     }
 
-    /// Like [`FrameScanner::count`], for bytes that are already scanned.
+    /// Returns the numbers of messages and payload bytes in `bytes`, which must be scanned already. Resets the message
+    /// count.
     pub fn counted(&mut self, bytes: &[u8]) -> (u64, u64) {
         let heads = std::mem::take(&mut self.heads);
         (heads, (bytes.len() as u64).saturating_sub(heads * self.head.len() as u64))

@@ -38,20 +38,21 @@ const LINGER_MAX: Duration = Duration::from_millis(500);
 /// Maximum time for a request line and its headers.
 #[derive(Clone, Copy, Debug)]
 pub enum HeadTimeout {
-    /// An idle connection stays open.
+    /// The timeout starts at the request's first byte, so an idle connection stays open.
     FromFirstByte(Duration),
-    /// Includes the idle time before the request.
+    /// The timeout includes the idle time before the request.
     FromLastResponse(Duration),
 }
 
 impl HeadTimeout {
     /// etcd's `ReadHeaderTimeout`. Some clients fail a request when they find their idle connection closed.
     pub const CLIENTS: HeadTimeout = HeadTimeout::FromFirstByte(Duration::from_secs(5 * 60));
-    /// etcd waits 5 s. Members keep idle connections for forwarded calls.
+    /// The header timeout on the peer port. It exceeds etcd's 5 s, because members keep idle connections for forwarded
+    /// calls.
     pub const PEERS: HeadTimeout = HeadTimeout::FromLastResponse(Duration::from_secs(30));
 }
 
-/// Serves a connection while the result is polled.
+/// Returns the future that serves HTTP/1 on `stream`.
 pub fn connection<C, S, B>(
     stream: C,
     timeout: HeadTimeout,
@@ -84,13 +85,13 @@ where
 struct Progress {
     /// Bytes have arrived since hyper began to wait for a request.
     has_input: AtomicBool,
-    /// A request runs whose response is sent even if the client has closed its half of the connection.
+    /// A request is in flight whose response must be sent even if the client half-closes the connection.
     is_responding: AtomicBool,
-    /// That response is in hyper's buffer.
+    /// A response is in hyper's write buffer, and not flushed yet.
     is_unflushed: AtomicBool,
 }
 
-/// A service that reports its requests to the stream.
+/// A service wrapper that tells [`GracefulStream`] when a request is in flight.
 pub struct Tracked<S> {
     service: S,
     progress: Arc<Progress>,
@@ -102,7 +103,7 @@ impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for Tracked<S> {
     type Future = TrackedResponse<S::Future>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        // A half-close looks like a client that has left, whose lock request or profile must end immediately.
+        // A half-close looks the same as a disconnect, which must cancel a lock request or a profile immediately.
         let outlives_input = request.method().is_safe() && !profile::serves(request.uri().path());
         self.progress.is_responding.store(outlives_input, Relaxed);
         TrackedResponse { response: self.service.call(request), progress: self.progress.clone() }
@@ -129,16 +130,16 @@ impl<F: Future> Future for TrackedResponse<F> {
     }
 }
 
-/// A stream whose end loses no response.
+/// A stream wrapper that keeps responses from being lost when the connection closes.
 ///
-/// `printf 'GET …' | nc` closes its half of the connection after the request. hyper then either drops the request, or,
-/// with `half_close`, never notices that the client of a watch has left. So the end of the input is only delayed.
+/// `printf 'GET …' | nc` half-closes the connection after the request. hyper then either drops the request, or, with
+/// `half_close`, never notices that a watch client has disconnected. So this wrapper reports EOF, but delays it.
 pub struct Closing<C> {
     stream: C,
     progress: Arc<Progress>,
-    /// Runs from the end of the input.
+    /// Limits how long EOF is withheld from hyper. Starts when the client half-closes.
     half_closed: Option<Pin<Box<Sleep>>>,
-    /// Runs from the first input that is discarded after the shutdown.
+    /// Limits how long input is discarded after shutdown. Starts at the first discarded byte.
     linger: Option<Pin<Box<Sleep>>>,
 }
 
@@ -156,7 +157,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for Closing<C> {
                     progress.has_input.store(true, Relaxed);
                     return Poll::Ready(Ok(()));
                 }
-                // Go takes a missing `close_notify` as the end, too. HTTP's framing reveals a truncated request.
+                // Like Go, treat a missing TLS `close_notify` as EOF. HTTP's framing reveals a truncated request.
                 Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Poll::Ready(Err(error)),
                 Ok(()) | Err(_) => {}
             }
@@ -202,7 +203,8 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
         Poll::Ready(Ok(()))
     }
 
-    /// Closing a socket with unread input resets the connection, and a client that still sends can lose the response.
+    /// Shuts down writing, then drains the input. Closing a socket with unread input resets the connection, and a
+    /// client that is still sending can lose the response.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Closing { stream, linger, .. } = &mut *self;
         if linger.is_none() {
@@ -223,7 +225,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
     }
 }
 
-/// A timer that stands still until input arrives. hyper's HTTP/1 server has one use for a timer: it starts the header
+/// A timer that starts only when input arrives. hyper's HTTP/1 server has one use for a timer: it starts the header
 /// timeout when it begins to wait for a request, and polls it after each incomplete read.
 struct FirstByteTimer(Arc<Progress>);
 
@@ -250,7 +252,7 @@ impl Future for FirstByteSleep {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let FirstByteSleep { progress, time, running } = &mut *self;
         if !progress.has_input.load(Relaxed) {
-            // The input wakes the task.
+            // No waker is needed: the pending read wakes this task when input arrives.
             return Poll::Pending;
         }
         running.get_or_insert_with(|| Box::pin(sleep(*time))).as_mut().poll(context)

@@ -87,13 +87,13 @@ async fn unread_input_is_discarded_for_a_while_after_the_shutdown() {
     let closed = tokio::spawn(async move { server.shutdown().await });
     assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
     client.write_all(&[0; 2048]).await.unwrap();
-    // The client never closes its half.
+    // The shutdown completes although the client never closes its side.
     closed.await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_missing_close_notify_is_a_half_close() {
-    /// Ends as rustls does when the socket closes first.
+    /// A reader that fails as rustls does when the socket closes without `close_notify`.
     struct Truncated;
     impl AsyncRead for Truncated {
         fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

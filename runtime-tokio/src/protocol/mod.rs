@@ -1,4 +1,4 @@
-//! The parts of HTTP and gRPC that the client port, the peer port and the observers share.
+//! HTTP and gRPC building blocks shared by `api`, `peer` and `observe`.
 pub mod codec;
 pub mod descriptors;
 pub mod encoding;

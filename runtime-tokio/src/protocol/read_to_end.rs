@@ -1,5 +1,5 @@
-//! The body of a request to this server, read to its end even if its handler answers before. Otherwise the stream or the
-//! connection would be reset, and a client that still sends, such as curl, would drop the answer.
+//! Drains a request body even if its handler responds early. Otherwise the stream or connection would be reset, and a
+//! client that is still sending, such as curl, would drop the response.
 use bytes::Bytes;
 use http::{Request, Version, header};
 use http_body_util::BodyExt as _;
@@ -11,16 +11,16 @@ use std::{
 };
 use tokio::{runtime::Handle, time::timeout};
 
-/// Maximum number of bytes that are read and discarded. The largest request of the default settings is shorter, as JSON too.
+/// Maximum bytes to drain from a body. It exceeds the largest request under the default settings, even as JSON.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum time for discarding the rest of a body.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A request body whose rest is read in the background once it is dropped.
+/// A request body that is drained in the background when dropped.
 pub struct ReadToEnd {
-    /// `None` once the body has ended.
+    /// The wrapped body; `None` once it has ended.
     body: Option<Incoming>,
-    /// The client sends the body only if the server asks for it, which the first read does.
+    /// The client sends the body only after `100 Continue`, which the first read triggers.
     is_on_request: bool,
 }
 

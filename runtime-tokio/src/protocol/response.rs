@@ -6,7 +6,7 @@ use serde::Serialize;
 
 pub type Answer = Response<Full<Bytes>>;
 
-/// An error as one line of plain text.
+/// An error response with one line of plain text.
 pub fn text(status: StatusCode, line: &str) -> Answer {
     plain(status, format!("{line}\n"))
 }

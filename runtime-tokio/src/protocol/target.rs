@@ -6,11 +6,12 @@ use crate::{
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-/// Browsers read a location that begins with `/\` as the name of another host.
+/// The characters to escape in a redirect. Browsers read a `Location` that begins with `/\` as another host.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'\\').add(b'"');
 
-/// Returns the response if the target alone decides it. Otherwise unescapes the path, so that handlers can compare it.
-/// `is_subtree`: whether this path, with a slash appended, is the root of served paths.
+/// Returns a response, such as a redirect or 400, if the request target alone determines it. Otherwise unescapes the
+/// path in place, so that handlers can compare it. `is_subtree` tells whether a path plus a trailing slash is a served
+/// prefix.
 pub fn resolve<B>(request: &mut Request<B>, is_subtree: impl FnOnce(&str) -> bool) -> Option<Answer> {
     let (method, uri) = (request.method(), request.uri());
     if uri.path() == "*" && method == Method::OPTIONS {
@@ -54,7 +55,8 @@ fn clean(path: &str) -> String {
     cleaned
 }
 
-/// Decodes the escapes of unreserved characters, which have no other meaning (RFC 3986 §6.2.2.2). All escapes are valid.
+/// Decodes percent-escapes of unreserved characters, which preserves the path's meaning (RFC 3986 §6.2.2.2). All
+/// escapes in `path` must be valid.
 fn unescape(path: &str) -> String {
     let mut parts = path.split('%');
     let mut unescaped = parts.next().unwrap_or_default().to_string();
@@ -78,12 +80,12 @@ fn with_query(path: &str, uri: &Uri) -> String {
     }
 }
 
-/// With 307, a client repeats its method and body.
+/// Redirects with status 307, so that the client repeats its method and body.
 fn redirect(method: &Method, target: &str) -> Answer {
     let location = utf8_percent_encode(target, ESCAPED).to_string();
     let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
     if method == Method::GET {
-        // A `Uri` holds no angle brackets.
+        // A `Uri` holds no angle brackets, so only `&` needs HTML escaping.
         let link = location.replace('&', "&amp;");
         *response.body_mut() = format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n").into();
     }
@@ -99,7 +101,7 @@ fn redirect(method: &Method, target: &str) -> Answer {
 mod tests {
     use super::*;
 
-    /// The location of the redirect, or else the target that the handler sees.
+    /// Returns the target that the handler sees, or the redirect's location as `Err`.
     fn resolved(target: &str) -> Result<String, String> {
         let mut request = Request::get(target).body(()).unwrap();
         match resolve(&mut request, |path| path == "/tree") {

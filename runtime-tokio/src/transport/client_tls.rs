@@ -1,4 +1,4 @@
-//! TLS for clients that connect more than once: a certificate can be renewed in the meantime.
+//! TLS for clients that reconnect, and so must pick up renewed certificates.
 use crate::{
     process::reload::FromFiles,
     transport::{
@@ -8,8 +8,8 @@ use crate::{
 };
 use std::{fmt, io, path::PathBuf, sync::Arc};
 
-/// Reads its files again for a connection if they changed. Files that cannot be used, such as one that is half written, leave
-/// the old content in use. Cheap to clone.
+/// A TLS client that reloads changed files before each connection. If a file is invalid, for example half written, the
+/// old content stays in use. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls(Arc<FromFiles<Client, String>>);
 
@@ -20,12 +20,12 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Errors have the texts of etcd's client.
+    /// Loads the TLS files. Error messages match etcd's client.
     pub fn open(files: &ClientFiles) -> Result<ClientTls, String> {
         ClientTls::open_checked(files, |_| Ok(()))
     }
 
-    /// Like `open`, but `check` runs before each reading of the files and can reject them.
+    /// Loads the TLS files. `check` runs before each load and reload, and can reject them.
     pub fn open_checked(
         files: &ClientFiles,
         check: impl Fn(&ClientFiles) -> Result<(), String> + Send + Sync + 'static,
@@ -37,7 +37,8 @@ impl ClientTls {
         Ok(ClientTls(Arc::new(FromFiles::open(names, read)?)))
     }
 
-    /// Begins TLS on a connection to `authority`, a host with an optional port. `protocols`: for ALPN, by preference.
+    /// Performs the TLS handshake with `authority`, a host with an optional port. `protocols` is the ALPN list, in
+    /// order of preference.
     pub async fn connect(&self, authority: &str, protocols: &[&str], stream: Stream) -> io::Result<Stream> {
         self.0.reload_and_log(false, "the TLS files for connections to servers");
         self.0.current().connect(authority, protocols, stream).await

@@ -1,5 +1,5 @@
-//! The proxies on the way to other hosts, which the environment names: `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or the same
-//! in lower case. The rules are those of Go, and so of etcd: `localhost` and loopback addresses are always reached directly.
+//! Forward proxies from `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or their lowercase forms. As in Go, and so in etcd,
+//! `localhost` and loopback addresses always bypass the proxy.
 use crate::transport::{
     percent,
     socket::{self, Options, split_host_port as split},
@@ -13,9 +13,9 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Maximum size of a proxy's answer, without its body, in bytes.
+/// Maximum size of the status line and headers of a proxy's response, in bytes.
 const HEAD_MAX: usize = 8192;
-/// The port of a proxy whose URL has none.
+/// The default port of a proxy URL.
 const PORT: u16 = 80;
 const SECURE_PORT: u16 = 443;
 
@@ -29,7 +29,7 @@ pub struct Proxies {
     direct: Vec<Exception>,
 }
 
-/// Hosts that are reached directly.
+/// A `NO_PROXY` entry: hosts that bypass the proxy.
 #[derive(Debug, PartialEq, Eq)]
 enum Exception {
     All,
@@ -67,12 +67,12 @@ impl Proxies {
         Proxies { plain: proxy("HTTP_PROXY"), secure: proxy("HTTPS_PROXY"), direct }
     }
 
-    /// The proxy for plain HTTP to this host with an optional port.
+    /// The proxy to use for plain HTTP to `authority`, a host with an optional port.
     pub fn for_plain(&self, authority: &str) -> Option<&Proxy> {
         self.plain.as_ref().filter(|_| !self.is_direct(authority, PORT))
     }
 
-    /// The proxy for TLS and gRPC to this host with an optional port.
+    /// The proxy to use for TLS and gRPC to `authority`, a host with an optional port.
     pub fn for_secure(&self, authority: &str) -> Option<&Proxy> {
         self.secure.as_ref().filter(|_| !self.is_direct(authority, SECURE_PORT))
     }
@@ -102,13 +102,13 @@ impl Proxies {
     }
 }
 
-/// An IPv4 address in the form of an IPv6 one counts as IPv4.
+/// Parses an IP address, ignoring its zone. An IPv4-mapped IPv6 address becomes IPv4.
 fn address(text: &str) -> Option<IpAddr> {
     let without_zone = text.split('%').next().unwrap_or(text);
     without_zone.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// Whether two addresses are equal in the first bits.
+/// Whether two addresses agree in their first `prefix` bits.
 fn shares(one: IpAddr, other: IpAddr, prefix: u32) -> bool {
     let differ = match (one, other) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
@@ -118,7 +118,7 @@ fn shares(one: IpAddr, other: IpAddr, prefix: u32) -> bool {
     differ >= prefix
 }
 
-/// An entry of `NO_PROXY` in lower case. `None` if it is empty.
+/// Parses a lowercase `NO_PROXY` entry. `None` if its host is empty.
 fn exception(entry: &str) -> Option<Exception> {
     if entry == "*" {
         return Some(Exception::All);
@@ -166,7 +166,7 @@ impl Proxy {
         (!authority.is_empty()).then_some(Proxy { scheme, authority, credentials })
     }
 
-    /// Opens a connection for requests that the proxy passes on.
+    /// Connects to the proxy itself, for requests that it forwards.
     pub async fn connect(&self, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
         if self.scheme != "http" {
             let why = format!("proxy {}://{}: only http is supported", self.scheme, self.authority);
@@ -190,12 +190,12 @@ impl Proxy {
         })
     }
 
-    /// Opens a connection through the proxy to a host with a port. `wait_max` covers only the dial of the proxy.
+    /// Opens a `CONNECT` tunnel to `target` (`host:port`). `wait_max` covers only dialling the proxy.
     pub async fn tunnel(&self, target: &str, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
         self.extend(self.connect(wait_max, options).await?, target).await
     }
 
-    /// Like [`Proxy::tunnel`], for gRPC: in Go it ignores the scheme of the proxy's URL, and has another usual port.
+    /// Opens a `CONNECT` tunnel as Go's gRPC does: the proxy URL's scheme is ignored, and its default port is 443.
     pub async fn tunnel_for_grpc(
         &self,
         target: &str,
@@ -212,7 +212,7 @@ impl Proxy {
         }
         request.extend(b"\r\n");
         stream.write_all(&request).await?;
-        // Reads byte by byte, because the target's first bytes can follow the proxy's response at once.
+        // Read byte by byte, because the target's first bytes can directly follow the proxy's response.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_MAX {
             head.push(stream.read_u8().await?);
@@ -236,7 +236,7 @@ mod tests {
         Proxies::parse(|name| find(name).map(|(_, value)| value.to_string()))
     }
 
-    /// The cases are answered as by Go 1.26's `http.ProxyFromEnvironment`.
+    /// The expected results match Go 1.26's `http.ProxyFromEnvironment`.
     #[test]
     fn exceptions_follow_the_rules_of_go() {
         for (list, direct, other) in [

@@ -1,21 +1,21 @@
-//! Profiles in the format of pprof: compressed protobuf with the names of functions.
+//! Encodes profiles in pprof's format: gzipped protobuf that includes the function names.
 use super::{Samples, Stack};
 use flate2::{Compression, write::GzEncoder};
 use prost::Message;
 use std::{collections::BTreeMap, io::Write as _, ptr};
 
-/// The kinds of values in a profile, each with its unit.
+/// The sample types of a CPU or heap profile, each as a name and a unit.
 pub struct Kind {
     pub values: &'static [(&'static str, &'static str)],
-    /// Position of the value to show first.
+    /// The index in `sample_types` of the type that pprof shows by default.
     pub shown: usize,
-    /// The quantity between two samples.
+    /// The name and unit of the sampling period.
     pub period: (&'static str, &'static str),
-    /// Functions that are left out, with all that they call: a regular expression.
+    /// A regular expression for the functions that pprof omits, along with their callees.
     pub dropped: &'static str,
 }
 
-/// The message `perftools.profiles.Profile` with its numbers. Names and texts are positions in `texts`.
+/// pprof's message `perftools.profiles.Profile`. Strings are indexes into `string_table`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Profile {
     #[prost(message, repeated, tag = "1")]
@@ -32,7 +32,7 @@ pub struct Profile {
     pub texts: Vec<String>,
     #[prost(int64, tag = "7")]
     pub dropped: i64,
-    /// The time of the profile, in nanoseconds since 1970.
+    /// The profile's start time, in nanoseconds since the Unix epoch.
     #[prost(int64, tag = "9")]
     pub time_nanos: i64,
     #[prost(int64, tag = "10")]
@@ -62,7 +62,7 @@ pub struct Sample {
     pub values: Vec<i64>,
 }
 
-/// The program. Its function names are in the profile, so tools need not look them up.
+/// The executable's memory mapping. The profile is already symbolized, so tools need not look up function names.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Mapping {
     #[prost(uint64, tag = "1")]
@@ -89,7 +89,7 @@ pub struct Location {
     pub mapping: u64,
     #[prost(uint64, tag = "3")]
     pub address: u64,
-    /// The functions at this address, inlined ones first.
+    /// The functions at this address, innermost inlined function first.
     #[prost(message, repeated, tag = "4")]
     pub lines: Vec<Line>,
 }
@@ -114,22 +114,22 @@ pub struct Function {
     pub file: i64,
 }
 
-/// A function on the stack.
+/// A symbolized stack frame.
 pub struct Frame {
     pub name: String,
-    /// The symbol in the program. If `name` equals it, tools take it for C++ and shorten it.
+    /// The mangled symbol. If `name` equals it, pprof tools assume C++ and shorten the name.
     symbol: String,
     file: String,
     line: u32,
 }
 
-/// Frees what [`frames`] has read, which can take more memory than the member's data.
+/// Frees the symbols that [`resolved_frames`] has cached. They can take more memory than the member's data.
 pub fn forget_symbols() {
     backtrace::clear_symbol_cache();
 }
 
-/// The functions at a return address; several if some are inlined, the innermost first. Reads the program's symbols, which
-/// can take a second the first time.
+/// Resolves a return address to its frames, innermost first; inlining yields several. The first call loads the
+/// executable's symbols, which can take a second.
 pub fn frames(address: usize) -> Vec<Frame> {
     let mut frames = Vec::new();
     backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
@@ -176,7 +176,7 @@ impl Encoder {
     }
 
     fn location(&mut self, address: usize) -> u64 {
-        // IDs begin at one, here and below: zero means none.
+        // Location and function IDs start at 1, because pprof reads 0 as "none".
         let next = self.locations.len() as u64 + 1;
         let id = *self.locations.entry(address).or_insert(next);
         if id == next {
@@ -203,11 +203,11 @@ impl Encoder {
     }
 }
 
-/// Encodes a profile; blocks while it looks up the names of all functions. `period`: the quantity between two samples. `end`
-/// and the duration are in nanoseconds.
+/// Encodes a profile, blocking while it symbolizes all stacks. `period` is the sampling period. `end` and `duration`
+/// are in nanoseconds.
 pub fn encode(kind: &Kind, samples: Samples, period: i64, (end, duration): (u64, u64)) -> Vec<u8> {
     let mut encoder = Encoder::default();
-    // The format wants the empty text first.
+    // pprof's string table must start with the empty string.
     encoder.text("");
     let program = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
     let file = encoder.text(&program);

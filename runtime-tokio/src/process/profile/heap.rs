@@ -1,5 +1,5 @@
-//! Samples the heap: one allocation about every 512 KiB, with its stack. Each sample stands for as many allocations of its
-//! size as it takes on average until one is sampled.
+//! The heap profiler: samples one allocation about every 512 KiB, with its stack. Each sample is weighted by the
+//! inverse of the probability that an allocation of its size is sampled.
 use super::{Samples, Stack, probe::walk};
 use std::{
     cell::Cell,
@@ -14,38 +14,38 @@ use std::{
 pub const INTERVAL: i64 = 512 * 1024;
 /// Maximum number of return addresses of a stack.
 const DEPTH: usize = 128;
-/// Maximum number of distinct stacks. Further ones are counted together.
+/// Maximum number of distinct stacks. Further stacks share one set of counts.
 const STACKS_MAX: usize = 1 << 14;
-/// Maximum number of live samples. Further ones count as allocated, but not as in use.
+/// Maximum number of live samples. Further samples count as allocated, but not as in use.
 const LIVE_MAX: usize = 1 << 15;
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
-/// Live samples by a hash of their address, so that nearly all deallocations need no lock. Untouched until the
-/// start, so it takes no memory before.
+/// Counts of live samples by address hash, so that nearly all deallocations need no lock. The array takes no memory
+/// until the profiler starts and touches its pages.
 static SAMPLED: [AtomicU16; 1 << 20] = [const { AtomicU16::new(0) }; 1 << 20];
 
 static TABLE: Mutex<Table> =
     Mutex::new(Table { stacks: BTreeMap::new(), sums: Vec::new(), live: BTreeMap::new() });
 
 thread_local! {
-    /// Bytes until the next sample.
+    /// Bytes that this thread may allocate before its next sample.
     static LEFT: Cell<i64> = const { Cell::new(0) };
     /// The state of this thread's random generator; zero before its first allocation.
     static RANDOM: Cell<u64> = const { Cell::new(0) };
-    /// Set while this thread uses the table, whose own memory is not sampled.
+    /// Set while this thread holds the sample table, so that the table's own allocations are not sampled.
     static IS_BUSY: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Table {
-    /// The position of each stack in `sums`.
+    /// The index of each stack in `totals`.
     stacks: BTreeMap<Stack, usize>,
     sums: Vec<Sums>,
     /// The sampled allocations that are not yet freed, by address.
     live: BTreeMap<usize, Live>,
 }
 
-/// Counts of one stack, each as objects and bytes.
+/// The allocation totals of one stack, each as `[objects, bytes]`.
 #[derive(Clone, Copy, Default)]
 struct Sums {
     allocated: [i64; 2],
@@ -53,12 +53,12 @@ struct Sums {
 }
 
 struct Live {
-    /// The position of its stack in `sums`.
+    /// The index of the allocation's stack in `totals`.
     stack: usize,
     size: usize,
 }
 
-/// The locked table. This thread takes no samples until it is dropped.
+/// The lock guard of the sample table. The thread that holds it takes no samples.
 struct LockedTable(MutexGuard<'static, Table>);
 
 impl Drop for LockedTable {
@@ -67,12 +67,12 @@ impl Drop for LockedTable {
     }
 }
 
-/// Locks the table; `None` if this thread is using it already.
+/// Locks the sample table; `None` if this thread already holds the lock.
 fn open() -> Option<LockedTable> {
     (!IS_BUSY.replace(true)).then(|| LockedTable(TABLE.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// Samples from now on. Needs [`Sampled`](super::Sampled) as the global allocator.
+/// Starts heap sampling. Requires [`SamplingAllocator`](super::SamplingAllocator) as the global allocator.
 pub fn start() {
     IS_ON.store(true, Ordering::Relaxed);
 }
@@ -101,7 +101,7 @@ pub fn freed(address: usize) {
 }
 
 fn slot(address: usize) -> &'static AtomicU16 {
-    // The lowest bits are equal because of alignment.
+    // Alignment makes the lowest address bits constant, so the hash skips them.
     let hash = (address >> 4).wrapping_mul(0x9e37_79b9) >> 12;
     SAMPLED.get(hash % SAMPLED.len()).expect("a remainder is below the length")
 }
@@ -127,7 +127,7 @@ fn sample(address: usize, size: usize) {
     }
 }
 
-/// A random distance to the next sample, so that samples do not follow a pattern in the program.
+/// Draws the number of bytes until the next sample. It is random so that samples do not follow an allocation pattern.
 fn distance() -> i64 {
     // A xorshift generator.
     let mut random = RANDOM.get();
@@ -139,7 +139,7 @@ fn distance() -> i64 {
     (-(1.0 - share).ln() * INTERVAL as f64) as i64
 }
 
-/// Objects and bytes that one sample of this size stands for.
+/// The estimated `[objects, bytes]` that one sampled allocation of `size` bytes represents.
 fn weight(size: usize) -> [i64; 2] {
     let chance = 1.0 - (-(size as f64) / INTERVAL as f64).exp();
     [(1.0 / chance).round() as i64, (size as f64 / chance).round() as i64]
@@ -166,7 +166,7 @@ fn subtract(sums: &mut [i64], less: [i64; 2]) {
 
 impl Table {
     fn add(&mut self, address: usize, size: usize) {
-        // An allocation of no bytes has no weight.
+        // `weight` is undefined for a zero-sized allocation.
         let size = size.max(1);
         let mut stack = Vec::with_capacity(DEPTH);
         walk(|address| {

@@ -1,4 +1,5 @@
-//! The files of a recording: one for each group of turns. The oldest are removed first.
+//! Rotation and retention of a recording's files. Each file holds a state snapshot and the turns after it. The oldest
+//! files are removed first.
 use super::Settings;
 use detcd_driver::recorder::is_file_name;
 use std::{
@@ -10,18 +11,19 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// A recording is split into at least about this many files, so that removing the oldest leaves most of it.
+/// The target number of files per recording, so that removing the oldest file keeps most of the recording.
 const FILES: u32 = 8;
-/// Bytes between two syncs. A sync of the member's log may wait for everything that its disk has not written yet.
+/// Bytes written between two fsyncs. It bounds the dirty data on the disk, which an fsync of the WAL may have to wait
+/// for.
 const SYNCED_BYTES: u64 = 1 << 20;
 
 pub struct Files {
     pub folder: PathBuf,
-    /// The lock of the folder: two members would remove each other's files.
+    /// Holds the directory lock: two members that shared a directory would remove each other's files.
     _lock: File,
     bytes_max: u64,
     age_max: Duration,
-    /// Finished files with their lengths, oldest first. Those of earlier starts are among them.
+    /// Finished files with their lengths in bytes, oldest first. Includes files from before a restart.
     finished: VecDeque<(PathBuf, u64)>,
     current: Option<OpenFile>,
 }
@@ -31,7 +33,7 @@ struct OpenFile {
     path: PathBuf,
     begun: Instant,
     bytes: u64,
-    /// The length of the state with which the file begins.
+    /// The length of the state snapshot at the start of the file.
     state_bytes: u64,
     unsynced: u64,
 }
@@ -39,10 +41,10 @@ struct OpenFile {
 impl Files {
     pub fn open(settings: &Settings) -> io::Result<Files> {
         let Settings { folder, bytes_max, age_max, .. } = settings;
-        // Only the owner may read a recording, since it has the data of clients.
+        // Only the owner may read a recording, since it contains client data.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         let lock = File::open(folder)?;
-        // Some network file systems cannot lock.
+        // Other lock errors are ignored: some network file systems do not support locking.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(io::Error::other("the directory is in use; each member needs one of its own"));
         }
@@ -64,14 +66,14 @@ impl Files {
         })
     }
 
-    /// The lowest number that this start may use: one more than the number in the name of the newest file.
+    /// The lowest start timestamp that new file names may use, so that they sort after all existing files.
     pub fn started_ns_min(&self) -> u64 {
         let name = self.finished.back().and_then(|(path, _)| path.file_name()?.to_str());
         let started_ns = name.and_then(|name| u64::from_str_radix(name.get(..16)?, 16).ok());
         started_ns.map_or(0, |started_ns| started_ns.saturating_add(1))
     }
 
-    /// Fails before older files are removed for a state that can never fit.
+    /// Fails if a snapshot of `state` bytes can never fit, so that no older files are removed for it in vain.
     pub fn require_room(&self, state: u64) -> io::Result<()> {
         if state <= self.bytes_max {
             return Ok(());
@@ -80,7 +82,7 @@ impl Files {
         Err(io::Error::other(format!("the state takes at least {state} bytes; --record-max-bytes is {max}")))
     }
 
-    /// Begins a new file. The previous one is complete.
+    /// Finishes the current file and creates the next file.
     pub fn begin(&mut self, name: &str) -> io::Result<()> {
         self.finish()?;
         let path = self.folder.join(name);
@@ -112,14 +114,15 @@ impl Files {
         Ok(())
     }
 
-    /// Notes that a state was written. The first state of a file is the one with which the file begins.
+    /// Marks the end of a state snapshot. Only a file's first snapshot sets `state_bytes`.
     pub fn state_written(&mut self) {
         if let Some(current) = self.current.as_mut().filter(|current| current.state_bytes == 0) {
             current.state_bytes = current.bytes;
         }
     }
 
-    /// Removes the oldest files until the others are within the limits. Fails if the current file alone is too large.
+    /// Removes the oldest files until the recording is within its size and age limits. Fails if the current file alone
+    /// is too large.
     pub fn remove_old(&mut self) -> io::Result<()> {
         let current = self.current.as_ref().map_or(0, |current| current.bytes);
         let mut bytes: u64 = current + self.finished.iter().map(|(_, bytes)| bytes).sum::<u64>();
@@ -128,7 +131,7 @@ impl Files {
                 break;
             }
             match fs::remove_file(path) {
-                // An operator may have moved it away.
+                // A missing file is fine: an operator may have moved it.
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -153,14 +156,14 @@ impl Files {
         age.is_some_and(|age| age > self.age_max)
     }
 
-    /// Whether the current file is long or old enough to begin a new one. A large state is written less often, so that it
-    /// costs no more than the turns do.
+    /// Whether the current file is large or old enough to rotate. Each file starts with a state snapshot, so a large
+    /// state rotates less often: snapshots then cost no more bytes than the turns do.
     pub fn wants_group(&self) -> bool {
         let Some(current) = &self.current else { return false };
         let state = current.state_bytes;
         let turns = current.bytes - state;
-        // The next state is about as long as this one, and must fit beside this file. A state that never fits is not written
-        // again and again.
+        // The next state snapshot is about as large as this file's, and must fit beside this file. The lower bound
+        // keeps a snapshot that never fits from being rewritten constantly.
         let room = self.bytes_max.saturating_sub(2 * state);
         let is_long = turns >= state.min(room).max(self.bytes_max / u64::from(FILES));
         let is_old = !self.age_max.is_zero() && current.begun.elapsed() >= self.age_max / FILES;

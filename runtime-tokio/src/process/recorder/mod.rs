@@ -1,7 +1,7 @@
 //! `--record`: writes the files of a recording ([`detcd_driver::recorder`]).
 //!
-//! A thread writes them. The member only appends to a buffer in memory and never waits for this disk. A recording that
-//! cannot keep up, or meets an error, ends with a line in the log.
+//! A dedicated thread writes the files. The member only appends to an in-memory buffer and never waits for the
+//! recording's disk. If the thread cannot keep up or hits an error, the recording stops and the reason is logged.
 mod files;
 #[cfg(test)]
 mod tests;
@@ -21,23 +21,25 @@ use std::{
 };
 
 const THREAD: &str = "recorder";
-/// The thread polls for records at this interval. Waking it for each turn would cost the member more than the records do.
+/// How often the recorder thread polls for records. Waking it for each turn would cost the member more than the records
+/// do.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum size of the records that wait for the disk, in bytes. A large state takes some seconds to write.
+/// Maximum bytes of records queued for the disk. They pile up during the seconds that a large state snapshot takes to
+/// write.
 const WAITING_MAX: usize = 256 << 20;
-/// Maximum number of states that wait for the disk. Each keeps a version of the member's data in memory.
+/// Maximum number of state snapshots queued for the disk. Each pins a version of the member's data in memory.
 const STATES_MAX: usize = 8;
-/// The time that the thread gets for its last writes when the process ends.
+/// How long an exiting process waits for the recorder thread's final writes.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// The oldest files are removed when all files together have more bytes than this.
+    /// The limit on the total size of all files. Beyond it, the oldest files are removed.
     pub bytes_max: u64,
     /// Files whose last record is older than this are removed. Zero sets no limit.
     pub age_max: Duration,
-    /// Clients' values, passwords and tokens are replaced by stand-ins.
+    /// Whether clients' values, passwords and tokens are redacted.
     pub hides_values: bool,
     /// The version and commit of the program.
     pub build: &'static str,
@@ -50,7 +52,7 @@ pub struct Recorder(Arc<Shared>);
 struct Shared {
     build: &'static str,
     queue: Mutex<Queue>,
-    /// Signalled when the thread has written everything of a recording that ends.
+    /// Signalled when the recorder thread has finished its final writes.
     done: Condvar,
     demand: AtomicU8,
     hides_values: bool,
@@ -60,7 +62,7 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     items: Vec<Item>,
-    /// The number of bytes and of states in `items`.
+    /// The bytes of records that are not written yet.
     waiting: usize,
     states: usize,
     /// An emptied buffer, reused for the next records.
@@ -78,7 +80,7 @@ const RECORDS: u8 = 0;
 const GROUP: u8 = 1;
 const NOTHING: u8 = 2;
 
-/// The recordings of this process, for [`finish`].
+/// The active recorders of this process, which [`finish`] flushes at exit.
 static UNDER_WAY: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -86,7 +88,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Recorder {
-    /// Creates the folder if it is missing, and starts the thread.
+    /// Creates the recording directory if it is missing, and starts the recorder thread.
     pub fn start(settings: Settings) -> io::Result<Recorder> {
         let files = Files::open(&settings)?;
         let shared = Arc::new(Shared {
@@ -120,7 +122,8 @@ impl Recorder {
         Recording { sink: Box::new(Port(self.0.clone())), hidden_by }
     }
 
-    /// Writes the waiting records and ends the recording. The last turns are those that explain why a member ended.
+    /// Flushes the queued records and stops the recording. The last turns matter most: they explain why a member
+    /// stopped.
     pub fn finish(&self) {
         self.0.finish();
     }
@@ -131,7 +134,7 @@ pub fn is_recording_thread() -> bool {
     thread::current().name() == Some(THREAD)
 }
 
-/// [`Recorder::finish`] for all members of a process that is about to end.
+/// Calls [`Recorder::finish`] on every recorder of a process that is about to exit.
 pub fn finish() {
     let recordings = mem::take(&mut *lock(&UNDER_WAY));
     recordings.iter().filter_map(Weak::upgrade).for_each(|shared| shared.finish());
@@ -151,13 +154,13 @@ impl Shared {
         }
     }
 
-    /// Accepts no further records.
+    /// Stops accepting records, discards the queue, and wakes callers of `finish`.
     fn close(&self) {
         self.demand.store(NOTHING, Ordering::Relaxed);
         let ended = Queue { is_done: true, ..Queue::default() };
         let rest = mem::replace(&mut *lock(&self.queue), ended);
         self.done.notify_all();
-        // Dropped outside the lock: the member may wait for it, and a state takes time to drop.
+        // Dropping a queued state snapshot is slow, so it happens outside the lock that the member may be waiting for.
         drop(rest);
     }
 }
@@ -176,7 +179,7 @@ impl Sink for Port {
             drop(queue);
             return self.0.end(format_args!("the disk is too slow: {WAITING_MAX} bytes wait for it"));
         }
-        // A longer buffer would take long to grow, and the member waits meanwhile.
+        // Cap the buffer's size: reallocating a large buffer would stall the member.
         if let Some(Item::Records(last)) = queue.items.last_mut()
             && last.len() < SPARE
         {
@@ -198,7 +201,7 @@ impl Sink for Port {
         }
         queue.items.push(Item::Work(work));
         drop(queue);
-        // The file that was asked for is in the queue, which keeps the thread from asking again.
+        // The requested rotation is now queued, which keeps the recorder thread from requesting it again.
         if begins_file {
             self.0.demand.compare_exchange(GROUP, RECORDS, Ordering::Relaxed, Ordering::Relaxed).ok();
         }
@@ -223,7 +226,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Returns at the end of the recording.
+    /// Writes queued items until the recording stops.
     fn run(&mut self) {
         loop {
             thread::sleep(INTERVAL);

@@ -1,4 +1,4 @@
-//! Which files stay.
+//! Tests of the rotation, retention and locking of recording files.
 use super::{Settings, files::Files};
 use detcd_test_cluster::TempDir;
 use std::{fs, time::Duration};

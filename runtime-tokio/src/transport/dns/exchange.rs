@@ -17,7 +17,7 @@ use tokio::{
 /// The longest response over UDP, in bytes, as in Go.
 const UDP_MAX: u16 = 1232;
 
-/// The content of a record.
+/// The data of a DNS resource record.
 #[derive(Clone, Debug)]
 pub enum Data {
     Address(IpAddr),
@@ -28,7 +28,7 @@ pub enum Data {
 pub enum Response {
     Records(Vec<Data>),
     NoRecords,
-    /// The server only names other servers, which it does not ask.
+    /// The server does not recurse, and only refers to other servers.
     Referral,
     Failed,
 }
@@ -51,7 +51,7 @@ pub async fn exchange(
     over_tcp(server, &query, kind).await
 }
 
-/// `None` if the response is too long for UDP.
+/// Sends the query over UDP. Returns `None` if the response is truncated.
 async fn over_udp(server: SocketAddr, query: &[u8], kind: TYPE) -> io::Result<Option<Response>> {
     let socket = UdpSocket::bind(any_port_for(server)).await?;
     socket.connect(server).await?;
@@ -60,11 +60,11 @@ async fn over_udp(server: SocketAddr, query: &[u8], kind: TYPE) -> io::Result<Op
     loop {
         let length = socket.recv(&mut reply).await?;
         let message = &reply[..length];
-        // A message that was cut within a record does not parse, so the header alone decides: its ID and the bit TC.
+        // A response truncated within a record does not parse, so check only the header's ID and TC bit.
         if message.get(..2) == query.get(..2) && message.get(2).is_some_and(|flags| flags & 2 != 0) {
             return Ok(None);
         }
-        // Any other datagram may be forged, or the response to an earlier query.
+        // Ignore datagrams that do not match the query: they may be forged, or late responses to an earlier query.
         if let Some(reply) = response_to(query, message) {
             return Ok(Some(read(&reply, kind)));
         }
@@ -92,7 +92,8 @@ fn response_to<'a>(query: &[u8], message: &'a [u8]) -> Option<Packet<'a>> {
     (is_same && reply.has_flags(PacketFlag::RESPONSE)).then_some(reply)
 }
 
-/// A recursive server has followed any CNAME already, so the owner names of the records do not matter.
+/// Extracts the records of type `kind`, or classifies the failure. Owner names are ignored, because a recursive server
+/// has already followed any CNAME.
 fn read(reply: &Packet<'_>, kind: TYPE) -> Response {
     let of_kind = reply.answers.iter().filter(|answer| answer.rdata.type_code() == kind);
     let records: Vec<Data> = of_kind.filter_map(|answer| data(&answer.rdata)).collect();
@@ -108,7 +109,7 @@ fn read(reply: &Packet<'_>, kind: TYPE) -> Response {
     }
 }
 
-/// `None` for other types, and for a service that the domain does not offer.
+/// Converts an A, AAAA, PTR or SRV record. `None` for other types, and for the SRV target `.` (service not offered).
 fn data(record: &RData<'_>) -> Option<Data> {
     match record {
         RData::A(record) => Some(Data::Address(Ipv4Addr::from(record.address).into())),

@@ -1,8 +1,9 @@
-//! `/etc/hosts`, and its place among the sources of `/etc/nsswitch.conf`.
+//! Parses `/etc/hosts`, and the lookup order in `/etc/nsswitch.conf`.
 use crate::transport::socket::parse_ip;
 use std::net::{IpAddr, SocketAddr};
 
-/// Pairs of an address and a name in lower case. An address can have several lines, and a line several names.
+/// The entries of `/etc/hosts`, as pairs of address and lowercase name. An address can have several lines, and a line
+/// several names.
 #[derive(Clone, Debug, Default)]
 pub struct Hosts(Vec<(SocketAddr, String)>);
 
@@ -12,7 +13,7 @@ pub struct Switch {
     pub has_files: bool,
     pub has_dns: bool,
     pub is_dns_first: bool,
-    /// The line names a source that only the C library can ask, such as `myhostname` or `mdns`.
+    /// The `hosts` line names a source that only libc can query, such as `myhostname` or `mdns`.
     pub has_others: bool,
 }
 
@@ -55,7 +56,7 @@ impl Switch {
         let place = |wanted: &str| sources.iter().position(|source| *source == wanted);
         let has_others = sources.iter().any(|source| !["files", "dns"].contains(source));
         Switch {
-            // The other sources of systemd read this file too, and Go asks DNS in their place.
+            // systemd's NSS sources also read `/etc/hosts`, and Go queries DNS in their place.
             has_files: place("files").is_some() || has_others,
             has_dns: place("dns").is_some() || has_others,
             is_dns_first: place("dns").is_some_and(|dns| Some(dns) < place("files")),

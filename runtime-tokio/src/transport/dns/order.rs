@@ -15,7 +15,7 @@ pub struct Record {
     pub port: u16,
 }
 
-/// Sorts by priority. Among equals, the chance of an earlier place grows with the weight (RFC 2782).
+/// Sorts SRV records by priority. Records of equal priority are shuffled by weight (RFC 2782).
 pub fn by_preference(records: Vec<Record>) -> Vec<Record> {
     let random = RandomState::new();
     let rank = |at: usize, record: &Record| {
@@ -30,7 +30,8 @@ pub fn by_preference(records: Vec<Record>) -> Vec<Record> {
     ranked.into_iter().map(|(_, record)| record).collect()
 }
 
-/// Sorts destinations by rules 1, 2, 5, 6 and 8 of RFC 6724, section 6. `source_for`: see [`source_for`].
+/// Sorts destinations by rules 1, 2, 5, 6 and 8 of RFC 6724, section 6. `source_for` returns the source address for a
+/// destination, or `None` without a route.
 pub fn sort(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
     addresses.sort_by_cached_key(|to| {
         let Some(from) = source_for(*to) else { return (true, false, false, Reverse(0), 0) };
@@ -41,7 +42,7 @@ pub fn sort(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Opt
 
 /// The source address that the kernel would use; `None` without a route. Sends no packet.
 pub fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
-    // The discard port: port 0 cannot be connected to.
+    // Use the discard port, because a socket cannot connect to port 0.
     to.set_port(9);
     let socket = UdpSocket::bind(any_port_for(to)).ok()?;
     socket.connect(to).ok()?;
@@ -52,7 +53,8 @@ pub fn any_port_for(to: SocketAddr) -> SocketAddr {
     if to.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() }
 }
 
-/// Precedence and label in the default policy table (section 2.1), without its deprecated prefixes.
+/// The address's precedence and label in the default policy table (RFC 6724, section 2.1), without the deprecated
+/// prefixes.
 fn policy(address: IpAddr) -> (u8, u8) {
     let IpAddr::V6(address) = address else { return (35, 4) };
     match address.segments() {
@@ -64,7 +66,7 @@ fn policy(address: IpAddr) -> (u8, u8) {
     }
 }
 
-/// Link-local or global (section 3.1).
+/// The address's scope: 2 for link-local, 14 for global (RFC 6724, section 3.1).
 fn scope(address: IpAddr) -> u8 {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),

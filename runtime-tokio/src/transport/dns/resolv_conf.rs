@@ -1,4 +1,4 @@
-//! The settings of DNS in `/etc/resolv.conf`, read as by Go.
+//! Parses `/etc/resolv.conf` as Go does.
 use crate::transport::socket::parse_ip;
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -12,7 +12,7 @@ const DOTS_MAX: usize = 15;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConf {
     pub servers: Vec<SocketAddr>,
-    /// Domains to which a short name may belong.
+    /// The search list: domains to append to a relative name.
     pub search: Vec<String>,
     /// A name with at least this many dots is looked up as it is before the search list is used.
     pub dots: usize,
@@ -20,7 +20,7 @@ pub struct ResolvConf {
     pub timeout: Duration,
     /// The number of rounds over the servers.
     pub attempts: usize,
-    /// Whether each lookup begins with another server.
+    /// Whether queries rotate through the name servers, round robin.
     pub rotates: bool,
     /// Whether queries use only TCP.
     pub is_over_tcp: bool,
@@ -29,7 +29,8 @@ pub struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Ignores unknown lines and options. `host`: the name of this machine, whose domain is searched by default.
+    /// Parses `resolv.conf`, ignoring unknown lines and options. `host` is this machine's name; its domain is the
+    /// default search list.
     pub fn parse(text: &str, host: &str) -> ResolvConf {
         let mut found = ResolvConf {
             servers: Vec::new(),
@@ -67,7 +68,7 @@ impl ResolvConf {
         found
     }
 
-    /// The full names for which `name` may stand.
+    /// The fully qualified names to try for `name`, in order.
     pub(super) fn candidates(&self, name: &str) -> Vec<String> {
         let mut names: Vec<String> = match name.ends_with('.') {
             true => Vec::new(),
@@ -94,7 +95,7 @@ impl ResolvConf {
     }
 }
 
-/// The digits at the start; 0 without any.
+/// Parses the leading digits of `text`; 0 if there are none.
 fn number(text: &str) -> usize {
     let end = text.bytes().position(|byte| !byte.is_ascii_digit()).unwrap_or(text.len());
     match text.get(..end) {

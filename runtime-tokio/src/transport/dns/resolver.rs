@@ -29,15 +29,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Maximum number of queries in flight, each with a socket. A name has at most two.
+/// Maximum number of DNS queries in flight, each with a socket. One lookup uses at most two (A and AAAA).
 const SOCKETS_MAX: usize = 20;
-/// Maximum number of threads that wait in the C library.
+/// Maximum number of threads blocked in libc's resolver.
 const LIBC_THREADS_MAX: usize = 2;
-/// Age at which the files are read again. Go waits five seconds.
+/// How long the resolver's configuration files are cached. Go caches them for five seconds.
 const SOURCES_AGE_MAX: Duration = Duration::from_secs(1);
-/// Time for which a server that has not responded is asked only if the other servers find nothing.
+/// For this long after a timeout, a name server is queried only if the other servers find nothing.
 const SILENCE_MEMORY: Duration = Duration::from_secs(30);
-/// A lookup that takes longer may have outlasted its callers, so its result is kept for as long as the lookup took.
+/// The callers of a lookup slower than this may have timed out, so its result is cached for as long as the lookup took.
 const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 
 /// The contents of `/etc/resolv.conf`, `/etc/hosts` and `/etc/nsswitch.conf`.
@@ -48,7 +48,7 @@ pub struct Sources {
     switch: Switch,
 }
 
-/// Cheap to clone. Errors have Go's texts.
+/// A DNS resolver whose error messages match Go's. Cheap to clone.
 #[derive(Clone)]
 pub struct Resolver(Arc<Shared>);
 
@@ -112,7 +112,7 @@ impl Resolver {
         }))
     }
 
-    /// At least one address of a name or an IP address, in the order in which to try them. Their port is 0.
+    /// Resolves a host name or IP literal to at least one address, in dial order. The ports are 0.
     pub async fn addresses(&self, host: &str) -> Result<Vec<SocketAddr>, String> {
         match parse_ip(host) {
             Some(address) => Ok(vec![address]),
@@ -120,7 +120,7 @@ impl Resolver {
         }
     }
 
-    /// Like [`Resolver::addresses`], for the start of a process.
+    /// The blocking form of [`Resolver::addresses`], for use at startup.
     pub fn addresses_blocking(&self, host: &str) -> Result<Vec<SocketAddr>, String> {
         if let Some(address) = parse_ip(host) {
             return Ok(vec![address]);
@@ -129,7 +129,7 @@ impl Resolver {
         block_on(async move { resolver.addresses(&host).await })
     }
 
-    /// The names of an address in the hosts file, or else in DNS.
+    /// Reverse lookup: the names of `address` in the hosts file, or else in DNS.
     pub async fn names(&self, address: IpAddr) -> Result<Vec<String>, String> {
         Ok(self.share(Query::Names(address)).await?.names)
     }
@@ -143,7 +143,7 @@ impl Resolver {
         Ok(order::by_preference(found.into_iter().filter_map(service).collect()))
     }
 
-    /// Joins the lookup of this query, or starts it. A lookup continues when its callers leave.
+    /// Joins the in-flight lookup for `query`, or starts it. A lookup continues even if its callers are cancelled.
     async fn share(&self, query: Query) -> Outcome {
         let thread = resolver_thread()?;
         let mut outcome = (lock(&self.0.lookups).entry(query.clone()))
@@ -190,7 +190,7 @@ impl Shared {
             // Minimal container images have no hosts file (RFC 6761, section 6.3).
             listed = vec![(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()];
         }
-        // Short forms of IPv4 addresses, such as `127.1`, are the C library's.
+        // Short forms of IPv4 addresses, such as `127.1`, are left to libc.
         let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         let (mut found, mut error) = (Vec::new(), format!("lookup {host}: no such host"));
         if switch.has_dns && !is_numeric && (listed.is_empty() || switch.is_dns_first) {
@@ -229,8 +229,8 @@ impl Shared {
             .collect())
     }
 
-    /// Skips the servers that were silent lately. They may be the only servers that know the name, so a failed search is
-    /// repeated with all servers.
+    /// Looks up `name`, skipping the servers that timed out recently. They may be the only servers that know the name,
+    /// so a failed search is repeated with all servers.
     async fn search(&self, conf: &ResolvConf, name: &str, kinds: &[TYPE]) -> Result<Vec<Data>, String> {
         let mut servers = conf.servers.clone();
         {
@@ -246,7 +246,7 @@ impl Shared {
         self.search_at(conf, name, kinds).await
     }
 
-    /// The records of the first candidate of the search list that has any.
+    /// Tries each candidate name from the search list, and returns the first records found.
     async fn search_at(&self, conf: &ResolvConf, name: &str, kinds: &[TYPE]) -> Result<Vec<Data>, String> {
         let mut error = None;
         let is_valid =
@@ -261,7 +261,7 @@ impl Shared {
             for outcome in outcomes {
                 match outcome {
                     Ok(records) => found.extend(records),
-                    // As in Go, the error for the name itself has priority.
+                    // As in Go, prefer the error for the name without a search domain.
                     Err(why) if error.is_none() || candidate == name => error = Some(why),
                     Err(_) => {}
                 }
@@ -276,7 +276,7 @@ impl Shared {
         })
     }
 
-    /// Asks one server after the other. An error comes with the server that caused it.
+    /// Queries the name servers in turn. An error includes the server that caused it.
     async fn ask(
         &self,
         conf: &ResolvConf,
@@ -318,7 +318,8 @@ pub(super) fn reverse_name(address: IpAddr) -> String {
     }
 }
 
-/// The thread of all lookups, started on first use. Reading the files must not delay the consensus thread.
+/// The thread that runs all lookups, started on first use. Reading the resolver's files must not delay the consensus
+/// thread.
 fn resolver_thread() -> Result<Handle, String> {
     static THREAD: Mutex<Option<(Handle, oneshot::Sender<()>)>> = Mutex::new(None);
     let mut thread = lock(&THREAD);

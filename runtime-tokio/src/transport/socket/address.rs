@@ -14,7 +14,7 @@ pub fn split_host_port(authority: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Host and port, with Go's error texts. An empty port is port 0.
+/// Parses `host:port`, with Go's error messages. An empty port is port 0.
 pub(super) fn parse(authority: &str) -> Result<(&str, u16), String> {
     let Some((host, port)) = split_host_port(authority) else {
         let is_bare_ipv6 = !authority.starts_with('[') && authority.contains(':');
@@ -42,7 +42,7 @@ pub fn parse_ip(host: &str) -> Option<SocketAddr> {
     Some(SocketAddrV6::new(address, 0, 0, index.unwrap_or(0)).into())
 }
 
-/// The authority of a URL as an address to dial: in a URL, `%25` precedes a zone (RFC 6874).
+/// Unescapes the IPv6 zone in a URL's authority for dialling: URLs write its `%` as `%25` (RFC 6874).
 pub fn unescape_zone(authority: &str) -> Cow<'_, str> {
     match authority.starts_with('[') && authority.contains("%25") {
         true => authority.replacen("%25", "%", 1).into(),
@@ -50,7 +50,7 @@ pub fn unescape_zone(authority: &str) -> Cow<'_, str> {
     }
 }
 
-/// The authority for a `Host` header. A zone has a meaning only on this machine (RFC 6874, section 4).
+/// Strips the IPv6 zone for a `Host` header. A zone has a meaning only on this machine (RFC 6874, section 4).
 pub fn without_zone(authority: &str) -> Cow<'_, str> {
     let parts =
         authority.split_once('%').and_then(|(address, rest)| Some((address, rest.split_once(']')?.1)));

@@ -1,15 +1,15 @@
-//! Divides the file descriptors of the process, so that connections cannot take those that files and peers need.
+//! Divides the process's file descriptors, so that connections cannot starve files and peers of descriptors.
 //!
-//! Only connections are counted. The part of the limit that no count covers is left for the WAL, checkpoints, spill files,
-//! the archive, name lookups, and Raft's streams and outgoing links.
+//! Only connections are counted. The rest of the limit is left for the WAL, checkpoints, spill files, the archive, DNS
+//! lookups, and Raft's streams and outgoing links.
 use super::seats::{Port, Seats};
 use rustix::process::{Resource, getrlimit};
 use std::sync::{Arc, OnceLock};
 
-/// The descriptors that etcd withholds from clients. etcd needs a higher limit than this.
+/// The number of file descriptors that etcd withholds from clients. etcd requires a descriptor limit above it.
 pub const RESERVE_MIN: usize = 150;
 const RESERVE_MAX: usize = 4096;
-/// The descriptors that a proxy withholds from clients.
+/// The number of file descriptors that a proxy withholds from clients.
 const PROXY_RESERVE: usize = 80;
 
 /// Maximum numbers of connections, for all listeners of the process together.
@@ -22,7 +22,7 @@ pub struct Budget {
     pub calls_per_peer: usize,
 }
 
-/// The budget in force, and the seats of the client, peer and metrics ports.
+/// The process's connection budget, and the limiters of the client, peer and metrics ports.
 static INSTALLED: OnceLock<(Budget, [Arc<Seats>; 3])> = OnceLock::new();
 
 /// The soft limit of file descriptors.
@@ -46,13 +46,14 @@ impl Budget {
         Budget { clients: limit - reserve, peers: 0, metrics: (reserve / 8).max(1), calls_per_peer: 0 }
     }
 
-    /// The gateway has a second connection for each client.
+    /// The budget of `etcd gateway`, which needs a second, upstream connection for each client.
     pub fn of_gateway(limit: usize) -> Budget {
         let budget = Budget::of_grpc_proxy(limit);
         Budget { clients: budget.clients / 2, ..budget }
     }
 
-    /// Makes this the budget of the process, unless a listener exists already. The default is that of a member.
+    /// Makes this the process's budget, unless a listener exists already. The default is
+    /// [`ConnectionBudget::for_member`].
     pub fn install(self) {
         INSTALLED.get_or_init(|| self.with_seats());
     }

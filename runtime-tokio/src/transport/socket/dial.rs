@@ -16,14 +16,14 @@ use tokio::{
 
 /// The head start of an address before the next address is tried too. Go has the same delay between the two families.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
-/// Minimum time after which an address is given up for the next address, as in Go.
+/// Minimum timeout of the connection attempt to one address, as in Go.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// Permits for the second and later sockets of a race, so that the descriptor budget can count one socket for each dial.
+/// Permits for a dial's additional concurrent attempts, so that the descriptor budget can count one socket per dial.
 static EXTRA_SOCKETS: Semaphore = Semaphore::const_new(8);
 
-/// Connects to `host:port`. `wait_max` includes the lookup; the next dial gets the result of a lookup that took longer.
-/// Errors have Go's texts.
+/// Connects to `host:port`. `wait_max` includes the DNS lookup; a slower lookup continues, and the next dial gets its
+/// result. Error messages match Go's.
 pub async fn dial(authority: &str, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
     let (host, port) =
         address::parse(authority).map_err(|why| io::Error::other(format!("dial tcp: {why}")))?;
@@ -100,7 +100,7 @@ pub(super) async fn race(
     Err(first_error.unwrap_or_else(|| io::Error::other("dial tcp: no suitable address found")))
 }
 
-/// Alternates between the families, beginning with that of the first address.
+/// Alternates IPv4 and IPv6 addresses, starting with the family of the first address.
 pub(super) fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let leads_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     let (leading, other): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|to| to.is_ipv4() == leads_ipv4);

@@ -18,14 +18,14 @@ use tokio::{
     time::sleep,
 };
 
-/// The kernel lowers this to `net.core.somaxconn`, which is Go's backlog.
+/// The listen backlog. The kernel caps it at `net.core.somaxconn`, the value that Go uses.
 const BACKLOG: i32 = i32::MAX;
 /// Backoff after a failed accept, as in Go's HTTP server.
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The address to bind for `host:port`. An empty host is the wildcard; of a name's addresses, Go prefers IPv4. Blocks its
-/// thread. Errors have Go's texts.
+/// Resolves `host:port` to the address to bind, blocking the thread. An empty host is the wildcard. As in Go, IPv4 is
+/// preferred. Error messages match Go's.
 pub fn listen_address(authority: &str) -> Result<SocketAddr, String> {
     let (host, port) = address::parse(authority)?;
     let found = Resolver::of_system().addresses_blocking(if host.is_empty() { "0.0.0.0" } else { host })?;
@@ -35,10 +35,10 @@ pub fn listen_address(authority: &str) -> Result<SocketAddr, String> {
     Ok(address)
 }
 
-/// Binds a TCP socket. Errors have Go's texts.
+/// Binds a TCP socket. Error messages match Go's.
 ///
-/// `0.0.0.0` and `[::]` serve both families, unless `others`, the other listen addresses of the process, have the same port
-/// in the other family.
+/// `0.0.0.0` and `[::]` are dual-stack, unless one of the process's `listen_addresses` has the same port in the other
+/// address family.
 pub fn bind(
     address: SocketAddr,
     others: &[SocketAddr],
@@ -93,11 +93,11 @@ pub struct Listener {
 #[derive(Debug)]
 enum Listening {
     Tcp(TcpListener),
-    // The fields are dropped in this order: while the socket is open, no other file can reuse the inode.
+    // Field order matters: the file is removed before the socket closes, so no other file can have reused its inode.
     Unix(SocketFile, UnixListener),
 }
 
-/// A client port on a socket that a test has bound.
+/// Wraps a socket that a test has bound as a client port listener.
 impl From<TcpListener> for Listener {
     fn from(listener: TcpListener) -> Listener {
         Options::DEFAULT.apply(&listener).expect("a TCP socket has these options");
@@ -122,7 +122,8 @@ impl Listener {
         Ok(Listener { socket, seats: budget::seats(port) })
     }
 
-    /// Replaces an existing file, as etcd does: a killed process leaves its socket behind. Errors have Go's texts.
+    /// Binds a Unix socket. Like etcd, replaces an existing file, which a killed process may have left. Error messages
+    /// match Go's.
     pub fn unix(path: &Path, port: Port) -> Result<Listener, String> {
         let place = path.display();
         let removed = fs::remove_file(path).or_else(|error| match error.kind() {
@@ -148,14 +149,14 @@ impl Listener {
         }
     }
 
-    /// The next connection, once the port has a seat for it. The caller must serve it within
-    /// [`until_evicted`](super::SeatHandle::until_evicted).
+    /// Returns the next connection, once the port has a free slot. The caller must serve it within
+    /// [`until_evicted`](super::SlotHandle::until_evicted).
     pub async fn accept(&self) -> Stream {
         let mut pause = ACCEPT_PAUSE_MIN;
         loop {
             match self.accept_once().await {
                 Ok(stream) => return stream,
-                // The caller has left the backlog.
+                // The client disconnected while it was in the listen backlog.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     let (port, error) = (self.seats.port().name(), go_text(&error));
@@ -167,7 +168,7 @@ impl Listener {
         }
     }
 
-    /// Accepts before it takes a seat, so that a connection is evicted only for a connection that exists.
+    /// Accepts before acquiring a slot, so that an eviction happens only when a new connection is really waiting.
     async fn accept_once(&self) -> io::Result<Stream> {
         Ok(match &self.socket {
             Listening::Tcp(listener) => {
@@ -185,7 +186,7 @@ impl Listener {
 #[derive(Debug)]
 struct SocketFile {
     path: PathBuf,
-    /// Device and inode.
+    /// The socket file's device and inode numbers.
     identity: Option<(u64, u64)>,
 }
 

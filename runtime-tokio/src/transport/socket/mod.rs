@@ -33,8 +33,8 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
-/// The path in the URL of a Unix socket, `unix:///run/etcd.sock` or `unix://name:1`, and whether it is `unixs`, with TLS.
-/// `None` for another scheme.
+/// Parses a Unix socket URL, such as `unix:///run/etcd.sock` or `unix://name:1`. Returns the path, and whether the
+/// scheme is `unixs` (TLS). `None` for other schemes.
 pub fn unix_path(url: &str) -> Option<(PathBuf, bool)> {
     let (scheme, rest) = url.split_once(':')?;
     let is_secure = scheme.eq_ignore_ascii_case("unixs");
@@ -46,7 +46,7 @@ pub fn unix_path(url: &str) -> Option<(PathBuf, bool)> {
     Some((crate::transport::percent::decode(path).into_owned().into(), is_secure))
 }
 
-/// The system's error text in Go's form.
+/// Formats an OS error as Go does: in lowercase, without the error number.
 pub(crate) fn go_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
@@ -81,7 +81,7 @@ impl Stream {
         Stream::Tls(Box::new(Secured { stream, common_name }))
     }
 
-    /// Prepares a newly accepted connection for another reactor.
+    /// Deregisters a newly accepted connection from its reactor, so that it can move to another reactor.
     pub fn detach(self) -> io::Result<Detached> {
         match self {
             Stream::Accepted(stream, seat) => Ok(Detached::Tcp(stream.into_std()?, seat)),
@@ -136,7 +136,8 @@ impl Stream {
         }
     }
 
-    /// Waits for the first byte, and leaves it unread. Returns true for Unix sockets, which cannot be peeked at.
+    /// Peeks at the connection's first byte and compares it with `first`. Always true for Unix sockets, which cannot be
+    /// peeked at.
     pub async fn begins_with(&self, first: u8) -> io::Result<bool> {
         let (Stream::Tcp(stream) | Stream::Accepted(stream, _)) = self else { return Ok(true) };
         let mut byte = [0];
@@ -181,19 +182,19 @@ impl AsyncRead for Stream {
     }
 }
 
-/// A connection to which the bytes of one turn can be written in several parts.
+/// A connection that can coalesce several consecutive writes into full packets (`MSG_MORE`).
 pub trait SendParts: AsyncWrite {
-    /// Whether the kernel joins the parts into full packets.
+    /// Whether the kernel coalesces this connection's writes into full packets.
     fn joins_parts(&self) -> bool;
 
-    /// Writes bytes that others follow in this turn. The kernel sends full packets and holds back the rest.
+    /// Writes bytes with a hint that more follow. The kernel sends full packets and holds back the remainder.
     fn poll_send_part(
         &mut self,
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>>;
 
-    /// Sends the rest that the kernel holds back.
+    /// Flushes the partial packet that the kernel holds back.
     fn send_rest(&mut self) -> io::Result<()>;
 }
 
@@ -223,7 +224,7 @@ impl SendParts for Stream {
 
     fn send_rest(&mut self) -> io::Result<()> {
         match self {
-            // Linux sends what it has kept when this is set, even if it was set before.
+            // Setting `TCP_NODELAY` makes Linux flush pending data, even if the option was already set.
             Stream::Tcp(stream) | Stream::Accepted(stream, _) => stream.set_nodelay(true),
             Stream::Unix(..) | Stream::Tls(_) => Ok(()),
         }

@@ -2,7 +2,7 @@
 use socket2::{SockRef, TcpKeepalive};
 use std::{io, net::IpAddr, os::fd::AsFd, time::Duration};
 
-/// Go's defaults for the probes that follow the idle time.
+/// Go's defaults for the interval and count of TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 9;
 
@@ -26,10 +26,10 @@ impl Options {
         source: None,
         reuse_port: false,
     };
-    /// `etcd gateway` has Go's idle time.
+    /// The options of `etcd gateway`, which uses Go's default keepalive idle time.
     pub const GATEWAY: Options = Options { keepalive_idle: Duration::from_secs(15), ..Options::DEFAULT };
 
-    /// Sets the options of a connection. Linux copies those of a listener to the connections that it accepts.
+    /// Applies the options to a socket. On Linux, accepted connections inherit their listener's options.
     pub fn apply(&self, socket: &impl AsFd) -> io::Result<()> {
         let socket = SockRef::from(socket);
         socket.set_tcp_nodelay(true)?;

@@ -1,8 +1,9 @@
-//! Limits the accepted connections of a port. Each connection holds a seat until it closes.
+//! Limits the accepted connections of a port. Each connection holds a slot until it closes.
 //!
-//! A limit alone would let idle connections lock out peers and health probes. So a connection that waits for a seat evicts
-//! the connection whose grace period expired first. Clients that have sent a byte, and Raft's requests in progress, are
-//! never evicted. Raft's streams give their seats back: the membership bounds their number, and a cluster of any size needs them.
+//! A limit alone would let idle connections lock out peers and health probes. So a connection that waits for a slot
+//! evicts the connection whose grace period expired first. Clients that have sent a byte, and in-flight Raft requests,
+//! are never evicted. Raft streams release their slots: the membership bounds their number, and a cluster of any size
+//! needs them.
 use futures_util::task::AtomicWaker;
 use pin_project_lite::pin_project;
 use std::{
@@ -21,10 +22,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Grace period of a connection without a request on the peer and metrics ports. Their callers send immediately, and they
-/// queue after the flood in the listen backlog, which drains by one connection per seat and grace period.
+/// How long an idle connection on the peer or metrics port is safe from eviction. Legitimate callers send immediately.
+/// During a flood they wait in the listen backlog, which drains by one connection per slot and grace period.
 const IDLE_GRACE: Duration = Duration::from_millis(20);
-/// Grace period of a TLS handshake, of a request outside Raft, and of a client that has sent nothing.
+/// How long a TLS handshake, a non-Raft request, or a client that has sent nothing is safe from eviction.
 const BUSY_GRACE: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -49,7 +50,7 @@ struct State {
     next_id: u64,
     /// Evictable connections, by the end of their grace period and their ID.
     evictable: BTreeMap<(Instant, u64), Arc<Occupant>>,
-    /// The keys of `evictable`, by ID.
+    /// The end of each evictable connection's grace period, by connection ID. Used to find its key in `evictable`.
     deadlines: BTreeMap<u64, Instant>,
     warned_at: Option<Instant>,
 }
@@ -59,10 +60,10 @@ struct Occupant {
     id: u64,
     source: Option<IpAddr>,
     seats: Arc<Seats>,
-    /// Set for good, under the lock of the seats: the connection cannot be evicted, or has closed.
+    /// Set permanently, under the limiter's lock, once the connection can never be evicted or has closed.
     is_settled: AtomicBool,
     is_evicted: AtomicBool,
-    /// The seat is free again.
+    /// Whether the slot has been returned to the limiter.
     is_released: AtomicBool,
     waker: AtomicWaker,
 }
@@ -73,14 +74,14 @@ enum Protection {
     ForGood,
 }
 
-/// The place of one connection. It must be dropped after the socket.
+/// One connection's share of its port's connection limit. It must be dropped after the socket.
 #[derive(Debug)]
 pub struct Seat {
     occupant: Arc<Occupant>,
     is_silent: bool,
 }
 
-/// Refers to the seat of a connection, if it has one, without holding it.
+/// A non-owning handle to a connection's slot, if the connection has a slot.
 #[derive(Clone, Debug, Default)]
 pub struct SeatHandle(Option<Arc<Occupant>>);
 
@@ -110,20 +111,20 @@ impl Seats {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a seat, and evicts connections meanwhile.
+    /// Waits for a free slot, evicting connections whose grace period has expired.
     pub(super) async fn take(self: &Arc<Self>, source: Option<IpAddr>) -> Seat {
         loop {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
             match self.try_take(source) {
                 Ok(seat) => return seat,
-                // The next attempt follows in either case.
+                // Retry whether a slot was freed or the wait timed out.
                 Err(wait) => timeout(wait, freed).await.ok(),
             };
         }
     }
 
-    /// Takes a free seat, or else evicts at most one connection and returns the time until the next attempt.
+    /// Takes a free slot, or else evicts at most one connection and returns the delay before the next attempt.
     fn try_take(self: &Arc<Self>, source: Option<IpAddr>) -> Result<Seat, Duration> {
         let (mut state, now) = (self.lock(), Instant::now());
         if state.taken < self.capacity {
@@ -178,8 +179,9 @@ impl State {
 }
 
 impl Occupant {
-    /// The grace period after the first byte. On a full port, one host gets the long period for only half of the seats:
-    /// a flood of unfinished handshakes would otherwise drain too slowly for the peers that queue after it.
+    /// The grace period after a connection's first byte. On a full port, one host gets `BUSY_GRACE_PERIOD` for at most
+    /// half of the slots. Otherwise a flood of unfinished handshakes would drain too slowly for the peers queued after
+    /// it.
     fn handshake_grace(&self) -> Duration {
         let (state, capacity) = (self.seats.lock(), self.seats.capacity);
         let busy = state.evictable.range((Instant::now() + IDLE_GRACE, 0)..);
@@ -188,7 +190,7 @@ impl Occupant {
         if is_crowded { IDLE_GRACE } else { BUSY_GRACE }
     }
 
-    /// Cancels an eviction that has not happened yet.
+    /// Sets the connection's protection from eviction, and cancels any pending eviction.
     fn protect(self: &Arc<Self>, protection: Protection) {
         let mut state = self.seats.lock();
         if self.is_settled.load(SeqCst) {
@@ -217,7 +219,7 @@ impl Seat {
         SeatHandle(Some(self.occupant.clone()))
     }
 
-    /// Notes that the connection has received bytes.
+    /// Records that the connection has received bytes. The first read renews its protection from eviction.
     #[inline]
     pub(super) fn note_read(&mut self) {
         if self.is_silent {
@@ -238,13 +240,14 @@ impl Drop for Seat {
 }
 
 impl SeatHandle {
-    /// Notes a request on the peer port. `is_link`: it carries Raft messages or a snapshot of this cluster.
+    /// Protects a peer port connection from eviction during a request. `is_link`: the request carries Raft messages or
+    /// a snapshot of this cluster, so the protection does not time out.
     pub fn begin_request(&self, is_link: bool) -> RequestGuard {
         self.protect(if is_link { Protection::UntilChanged } else { Protection::For(BUSY_GRACE) });
         RequestGuard(self.clone())
     }
 
-    /// Frees the seat while the connection stays open, for a stream that the transport has accepted.
+    /// Frees the slot while the connection stays open. Used for Raft streams that the peer transport has accepted.
     pub fn release(&self) {
         if let Some(occupant) = &self.0 {
             occupant.release();
@@ -282,7 +285,7 @@ impl<F: Future<Output = ()>> Future for UntilEvicted<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        // The connection goes first: bytes that have arrived meanwhile cancel the eviction.
+        // Poll the connection first: newly arrived bytes cancel a pending eviction.
         let polled = this.connection.poll(context);
         let Some(occupant) = &this.seat.0 else { return polled };
         if occupant.is_settled.load(SeqCst) {

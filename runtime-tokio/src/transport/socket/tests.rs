@@ -42,7 +42,7 @@ fn has_ipv6() -> bool {
     has_ipv6
 }
 
-/// Keepalive's idle time, interval and count, and the user timeout.
+/// Reads a socket's keepalive idle time, interval and probe count, and its `TCP_USER_TIMEOUT`.
 fn timers(socket: &impl AsFd) -> (u64, u64, u32, Option<Duration>) {
     let socket = SockRef::from(socket);
     assert!(socket.tcp_nodelay().unwrap() && socket.keepalive().unwrap());
@@ -151,7 +151,7 @@ fn a_zone_is_escaped_in_urls_and_missing_in_headers() {
     assert_eq!(parse_ip("10.0.0.1%lo"), None);
 }
 
-/// A port that is taken, but refuses connections.
+/// A port that is bound but not listening, so it refuses connections.
 fn refusing() -> (Socket, SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&at("127.0.0.1:0").into()).unwrap();
@@ -170,7 +170,7 @@ fn black_hole() -> ((Socket, std::net::TcpStream), SocketAddr) {
 async fn refused_and_silent_addresses_are_passed_over() {
     let ((_closed, closed), (_hole, silent)) = (refusing(), black_hole());
     let (_listener, good) = listen("127.0.0.1:0", Options::DEFAULT);
-    // An address's share of this timeout is longer than the test waits.
+    // The timeout per address exceeds the test's timeout, so only concurrent attempts can succeed.
     let racing = race(vec![closed, silent, closed, silent, good], WAIT * 60, Options::DEFAULT);
     assert_eq!(timeout(WAIT, racing).await.unwrap().unwrap().peer_addr().unwrap(), good);
     let error = race(vec![closed, silent], Duration::from_millis(50), Options::DEFAULT).await.unwrap_err();
@@ -191,7 +191,8 @@ fn the_budget_leaves_descriptors_for_files() {
     assert_eq!([64, 1024].map(|limit| Budget::of_grpc_proxy(limit).clients), [32, 944]);
 }
 
-/// Echoes bytes on a port with two seats. The byte `P` begins a post that stays in progress, and `S` a stream.
+/// Starts an echo server with two connection slots. The byte `P` simulates a Raft POST that stays in flight, and `S` a
+/// Raft stream.
 fn echo(port: Port) -> SocketAddr {
     let (mut listener, address) = listen("127.0.0.1:0", Options::DEFAULT);
     listener.seats = Seats::new(port, 2);

@@ -21,16 +21,16 @@ pub enum Security {
     Either(Arc<Tls>),
 }
 
-/// The names that a client has sent before it is rejected, for the log.
+/// The identity that a client presented during its handshake, logged if it is rejected.
 #[derive(Default)]
 struct Revealed {
     server_name: String,
-    /// Its verified certificate.
+    /// The client's verified leaf certificate.
     certificate: Option<Certificate>,
 }
 
 impl Security {
-    /// Prepares an accepted connection for use. Logs a rejected one.
+    /// Performs the TLS handshake on an accepted connection, if it needs TLS. Logs a rejection and returns `None`.
     pub async fn secure(&self, mut stream: Stream) -> Option<Stream> {
         let (tls, is_optional) = match self {
             Security::Plain => return Some(stream),
@@ -40,11 +40,12 @@ impl Security {
         let address = stream.client_address().map_or_else(|| "@".to_string(), |address| address.to_string());
         let mut revealed = Revealed::default();
         let handshake = async {
-            // A connection that sends nothing costs no TLS state.
+            // Wait for the first byte, so that an idle connection allocates no TLS state.
             match stream.begins_with(HANDSHAKE_RECORD).await {
                 Ok(true) => tls.accept(stream, &mut revealed).await,
                 Ok(false) if is_optional => Ok(stream),
-                // Like etcd, sends no alert: the client would not understand it. Unread data would reset the connection.
+                // Like etcd, send no TLS alert to a plaintext client, which would not understand it. Read its request
+                // first: closing with unread data would reset the connection.
                 Ok(false) => {
                     let _request = stream.read(&mut [0; 512]).await;
                     Err("tls: first record does not look like a TLS handshake".to_string())
@@ -57,7 +58,7 @@ impl Security {
         secured.inspect_err(|error| log_rejection(tls.side, &address, &revealed, error)).ok()
     }
 
-    /// The side's settings, unless the listener is plain.
+    /// The listener's TLS configuration; `None` for a plaintext listener.
     pub fn tls(&self) -> Option<&Arc<Tls>> {
         match self {
             Security::Plain => None,
@@ -66,7 +67,8 @@ impl Security {
     }
 }
 
-/// Writes etcd's line. A TCP health check closes its connection without an error of TLS, which deserves no warning.
+/// Logs a rejected connection in etcd's format. A bare EOF is logged at debug level, because TCP health checks cause
+/// it.
 fn log_rejection(side: &str, address: &str, Revealed { server_name, certificate }: &Revealed, error: &str) {
     let certificate = certificate.as_ref();
     let addresses =
@@ -97,7 +99,7 @@ impl Tls {
             let session = stream.get_ref().1;
             let shown = session.peer_certificates().unwrap_or_default();
             let shown: Vec<&[u8]> = shown.iter().map(AsRef::as_ref).collect();
-            // A resumed session repeats no verification.
+            // rustls skips certificate verification for a resumed session, so verify the client's chain here.
             if let (Some(clients), false, Some(HandshakeKind::Resumed)) =
                 (&current.clients, shown.is_empty(), session.handshake_kind())
             {

@@ -42,23 +42,23 @@ fn name(suite: &SupportedCipherSuite) -> String {
     name.replace("TLS13_", "TLS_")
 }
 
-/// Whether a given name, perhaps an older one without its hash, means this suite.
+/// Whether `configured` names `suite`. The legacy ChaCha20 names without `_SHA256` match too.
 fn means(given: &str, suite: &SupportedCipherSuite) -> bool {
     let name = name(suite);
     given == name || (given.ends_with("CHACHA20_POLY1305") && format!("{given}_SHA256") == name)
 }
 
-/// Whether etcd accepts this name.
+/// Whether etcd accepts this cipher suite name.
 pub fn is_suite(given: &str) -> bool {
     NOT_OFFERED.contains(&given) || aws_lc_rs::ALL_CIPHER_SUITES.iter().any(|suite| means(given, suite))
 }
 
-/// The suites of TLS 1.2 by name; empty for all. Those of TLS 1.3 are always on, as in Go.
+/// The enabled TLS 1.2 cipher suites by name; empty enables all. TLS 1.3 suites are always enabled, as in Go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Suites(pub Vec<String>);
 
 impl Suites {
-    /// The given names that have no effect.
+    /// The configured suites that rustls does not support, and that therefore have no effect.
     pub fn not_offered(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str).filter(|given| NOT_OFFERED.contains(given))
     }

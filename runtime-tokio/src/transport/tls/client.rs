@@ -19,29 +19,30 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// Maximum wait for the first record of a server without session tickets.
+/// Maximum wait for the server's first record after a TLS 1.3 handshake. A server without session tickets may send
+/// none.
 const ACCEPTED_MAX: Duration = Duration::from_secs(1);
 
-/// The certificates against which servers are verified.
+/// How a client verifies server certificates.
 pub enum Verify {
     Nothing,
-    /// The operating system's authorities.
+    /// Trust the operating system's CAs.
     System,
     Against(Arc<Roots>),
 }
 
-/// The files of a client; empty names mean that a file is not given.
+/// The paths of a client's TLS files. An empty path means unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFiles {
     pub cert: String,
     pub key: String,
-    /// The file of trusted authorities. Without it, the system's authorities are trusted.
+    /// The trusted CA bundle. If unset, the operating system's CAs are trusted.
     pub cacert: String,
     /// Accept every server certificate.
     pub skip_verify: bool,
 }
 
-/// Opens TLS connections. Cheap to clone; clones share their sessions.
+/// Opens TLS connections. Cheap to clone; clones share their configuration.
 #[derive(Clone, Debug)]
 pub struct Client(Arc<ClientConfig>);
 
@@ -50,7 +51,7 @@ impl Client {
         Client(config)
     }
 
-    /// Reads the files. Errors have the texts of etcd's client.
+    /// Loads the TLS files. Error messages match etcd's client.
     pub fn open(files: &ClientFiles) -> Result<Client, String> {
         let provider = Arc::new(Suites::default().provider());
         let own = match (files.cert.as_str(), files.key.as_str()) {
@@ -68,7 +69,8 @@ impl Client {
         Ok(Client(Arc::new(config(&provider, Versions::All, verify, Arc::new(Allowed::All), own)?)))
     }
 
-    /// Begins TLS on a connection to `authority`, a host with an optional port. `protocols`: for ALPN, by preference.
+    /// Performs the TLS handshake with `authority`, a host with an optional port. `protocols` is the ALPN list, in
+    /// order of preference.
     pub async fn connect(&self, authority: &str, protocols: &[&str], stream: Stream) -> io::Result<Stream> {
         let name = server_name(authority);
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -83,15 +85,15 @@ impl Client {
     }
 }
 
-/// Waits until the server has verified this client, which in TLS 1.3 it does after the client's handshake. Otherwise the
-/// first request would fail in its place, with an error that depends on the timing.
+/// Waits until the server has verified this client, which in TLS 1.3 happens after the client's handshake completes.
+/// Otherwise a rejection would surface in the first request, with a timing-dependent error.
 async fn wait_accepted(stream: &mut TlsStream<Greeted<Stream>>) -> io::Result<()> {
     let (socket, session) = stream.get_mut();
     if session.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
         return Ok(());
     }
     let mut record = [0; 1024];
-    // Servers send session tickets or an alert.
+    // A server sends session tickets if it accepts the client, and an alert if not.
     let count = match timeout(ACCEPTED_MAX, socket.read(&mut record)).await {
         Ok(count) => count?,
         Err(_) => return Ok(()),
@@ -118,7 +120,7 @@ fn server_name(authority: &str) -> &str {
     host.split('%').next().unwrap_or_default()
 }
 
-/// The name for the first message of the handshake. Names that are no proper host names are not sent, nor are addresses.
+/// The server name for SNI. IP addresses and invalid host names are not sent.
 fn sent_name(name: &str) -> ServerName<'static> {
     let none = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
     ServerName::try_from(name.to_string()).unwrap_or(none)
@@ -149,7 +151,7 @@ pub fn config(
         None => config.with_no_client_auth(),
         Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
     };
-    // A resumed session would not verify the server again. Go's client resumes none either.
+    // Disable resumption, like Go's client: a resumed session would not verify the server again.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -1,13 +1,13 @@
-//! TLS errors in the words of Go's library, which scripts and tests of etcd search for.
+//! Formats TLS errors with Go's messages, which etcd's tests and scripts match on.
 use rustls::{AlertDescription, Error};
 use std::io;
 
-/// The text of a failed handshake or connection.
+/// Go's error message for a failed TLS handshake or connection.
 pub fn go_text(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => of_rustls(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_string(),
-        // An error of the verifier already has the reason why a certificate was refused.
+        // An error from the verifier already says why the certificate was rejected.
         None if error.get_ref().is_some() => error.to_string(),
         None => crate::transport::socket::go_text(error),
     }

@@ -1,4 +1,4 @@
-//! Reads certificates, keys and revocation lists. Errors have Go's texts where it has one.
+//! Reads certificates, keys and CRLs. Error messages match Go's where Go has an equivalent.
 use detcd_go_x509::{Certificate, Roots, blocks, revoked_serials};
 use rustls::{
     crypto::CryptoProvider,
@@ -7,7 +7,7 @@ use rustls::{
 };
 use std::{collections::BTreeSet, fs, sync::Arc};
 
-/// Editors on Windows put this mark before the text.
+/// The UTF-8 BOM, which Windows editors put at the start of a file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 fn read(file: &str) -> Result<Vec<u8>, String> {
@@ -16,7 +16,7 @@ fn read(file: &str) -> Result<Vec<u8>, String> {
     Ok(content.strip_prefix(BYTE_ORDER_MARK).map(<[u8]>::to_vec).unwrap_or(content))
 }
 
-/// The chain that a side shows, at least one certificate.
+/// Reads a PEM certificate chain. Fails if the file has no certificate.
 pub fn chain(file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let chain: Vec<_> = blocks(&read(file)?)
         .into_iter()
@@ -29,7 +29,7 @@ pub fn chain(file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-/// The trusted certificates in a file, at least one.
+/// Reads a CA bundle. Fails if the file has no certificate.
 pub fn authorities(file: &str) -> Result<Roots, String> {
     let roots = Roots::from_pem(&read(file)?).map_err(|error| format!("{file}: {error}"))?;
     match roots.certificates().is_empty() {
@@ -38,7 +38,7 @@ pub fn authorities(file: &str) -> Result<Roots, String> {
     }
 }
 
-/// The authorities that the operating system trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+/// Loads the trusted CAs of the operating system, or of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 pub fn system_authorities() -> Result<Arc<Roots>, String> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = Roots::default();
@@ -55,7 +55,7 @@ pub fn system_authorities() -> Result<Arc<Roots>, String> {
     }
 }
 
-/// Reads a private key. Its PEM label does not tell its format.
+/// Reads a private key. Tries PKCS #8, PKCS #1 and SEC1, because the PEM label does not reliably give the format.
 pub fn private_key(provider: &CryptoProvider, file: &str) -> Result<Arc<dyn SigningKey>, String> {
     let content = read(file)?;
     let is_key = |label: &str| label == "PRIVATE KEY" || label.ends_with(" PRIVATE KEY");
@@ -80,8 +80,8 @@ pub fn private_key(provider: &CryptoProvider, file: &str) -> Result<Arc<dyn Sign
     })
 }
 
-/// The serial numbers in a revocation list, in DER or PEM. Like etcd, this does not verify its signature: the file is the
-/// operator's.
+/// Reads the serial numbers from a CRL in DER or PEM. Like etcd, does not verify the CRL's signature: the operator
+/// supplies the file.
 pub fn revoked(file: &str) -> Result<BTreeSet<Vec<u8>>, String> {
     let content = read(file)?;
     let lists: Vec<_> = blocks(&content).into_iter().map(|block| block.content).collect();

@@ -1,8 +1,8 @@
-//! Server names that are no proper host names, such as `etcd:2379` or `10.0.0.1.`.
+//! Tolerates SNI values that are not valid host names, such as `etcd:2379` or `10.0.0.1.`.
 //!
-//! Clients send the name that they have dialled in their first message, the `ClientHello`. Go's server ignores a name that it
-//! cannot use. rustls ends the connection, and has no setting for it. So the extension with such a name gets an unused
-//! number before rustls reads it. Both sides must hash the same bytes: the [`Restoring`] hash puts the number back.
+//! Clients send the name that they dialled in the `ClientHello`. Go's server ignores an invalid name, but rustls aborts
+//! the handshake and has no setting to allow it. So such an SNI extension gets an unused extension type before rustls
+//! reads it. Both sides must hash the same transcript, so [`SniRestoringHash`] restores the original type.
 use rustls::{
     SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite,
     crypto::{
@@ -23,7 +23,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const SERVER_NAME: [u8; 2] = [0, 0];
-/// The extension number that hides a server name. It is reserved for private use, so no client sends it.
+/// The extension type that hides an invalid SNI from rustls. It is reserved for private use, so no client sends it.
 const HIDDEN: [u8; 2] = [0xff, 0x53];
 
 const CLIENT_HELLO: u8 = 1;
@@ -35,14 +35,14 @@ const CHANGE_CIPHER_RECORD: u8 = 20;
 const HANDSHAKE_RECORD: u8 = 22;
 const RECORD_HEADER: usize = 5;
 
-/// Reads the parts of a message that have their length before them.
+/// Reads the length-prefixed fields of a TLS message.
 struct FieldReader<'a> {
     message: &'a [u8],
     at: usize,
 }
 
 impl FieldReader<'_> {
-    /// The position of the next field. `width`: the number of bytes of its length.
+    /// Returns the byte range of the next field, whose length prefix has `width` bytes.
     fn next(&mut self, width: usize) -> Option<Range<usize>> {
         let length = self.message.get(self.at..self.at + width)?;
         let begin = self.at + width;
@@ -53,12 +53,12 @@ impl FieldReader<'_> {
     }
 }
 
-/// The positions of the extensions' numbers and contents in a `ClientHello`. The message can lack its end: a resumed session
-/// signs the part before.
+/// The offset of each extension's type in a `ClientHello`, and the range of its content. The message may be truncated:
+/// on resumption, the PSK binder covers only a prefix.
 fn extensions(message: &[u8]) -> Vec<(usize, Range<usize>)> {
     let mut parts = FieldReader { message, at: MESSAGE_HEADER + FIXED_FIELDS };
     let mut found = Vec::new();
-    // Session, cipher suites and compression methods come before.
+    // Skip the session ID, cipher suites and compression methods.
     if message.first() == Some(&CLIENT_HELLO)
         && [1, 2, 1].into_iter().all(|width| parts.next(width).is_some())
     {
@@ -78,14 +78,14 @@ fn extensions(message: &[u8]) -> Vec<(usize, Range<usize>)> {
     found
 }
 
-/// Whether this is one whole `ClientHello`.
+/// Whether `message` is exactly one complete `ClientHello`.
 fn is_hello(message: &[u8]) -> bool {
     let mut parts = FieldReader { message, at: 1 };
     message.first() == Some(&CLIENT_HELLO)
         && parts.next(3).is_some_and(|content| content.end == message.len())
 }
 
-/// Whether rustls accepts the extension: it needs one name, a host's or an address.
+/// Whether rustls accepts this SNI extension: it requires exactly one host name or IP address.
 fn is_usable(content: &[u8]) -> bool {
     const HOST_NAME: usize = 0;
     let mut parts = FieldReader { message: content, at: 2 };
@@ -97,7 +97,7 @@ fn is_usable(content: &[u8]) -> bool {
         && name.is_some_and(|name| DnsName::try_from(name).is_ok() || IpAddr::try_from(name).is_ok())
 }
 
-/// Changes the number of an unusable server name.
+/// Changes the type of an invalid SNI extension, so that rustls ignores it.
 fn hide(message: &mut [u8]) {
     for (number, content) in extensions(message) {
         if message[number..number + 2] == SERVER_NAME && !is_usable(&message[content]) {
@@ -106,7 +106,7 @@ fn hide(message: &mut [u8]) {
     }
 }
 
-/// Handshake messages as the client has sent them.
+/// Undoes [`hide_invalid_sni`]: returns the handshake messages as the client sent them.
 pub fn restored(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut restored = Cow::Borrowed(messages);
     let mut at = 0;
@@ -170,9 +170,10 @@ impl Context for RestoringContext {
     }
 }
 
-/// Makes the provider's cipher suites hash what the client has sent.
+/// Makes the provider's cipher suites hash the original `ClientHello`, with its SNI extension restored.
 pub fn restoring(mut provider: CryptoProvider) -> CryptoProvider {
-    /// rustls keeps references for ever. Files are read again and again, so each suite is made once.
+    /// rustls needs `'static` suites, so they are leaked. This cache keeps each certificate reload from leaking them
+    /// again.
     static MADE: Mutex<BTreeMap<u16, SupportedCipherSuite>> = Mutex::new(BTreeMap::new());
     let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
     for suite in &mut provider.cipher_suites {
@@ -181,7 +182,7 @@ pub fn restoring(mut provider: CryptoProvider) -> CryptoProvider {
     provider
 }
 
-/// The suite with a hash over what `restore` returns.
+/// Leaks a copy of `suite` whose transcript hash passes its input through `restore`.
 fn with_hash_of(suite: SupportedCipherSuite, restore: Restore) -> SupportedCipherSuite {
     let common = |of: &CipherSuiteCommon| CipherSuiteCommon {
         suite: of.suite,
@@ -209,18 +210,18 @@ fn with_hash_of(suite: SupportedCipherSuite, restore: Restore) -> SupportedCiphe
     }
 }
 
-/// A connection whose `ClientHello`s are changed before they are read.
+/// A stream wrapper that hides invalid SNI extensions in incoming `ClientHello`s.
 #[derive(Debug)]
 pub struct Greeted<S> {
     pub stream: S,
-    /// `None` once no other `ClientHello` can come.
+    /// Buffers the start of the handshake. `None` once no further `ClientHello` can arrive.
     greeting: Option<Greeting>,
 }
 
 #[derive(Debug, Default)]
 struct Greeting {
     received: Vec<u8>,
-    /// The number of received bytes that may be read.
+    /// The number of leading bytes of `received` that are ready for rustls to read.
     ready: usize,
     is_over: bool,
 }
@@ -230,15 +231,15 @@ impl<S> Greeted<S> {
         Greeted { stream, greeting: Some(Greeting::default()) }
     }
 
-    /// A connection to a server, whose bytes pass unchanged.
+    /// Wraps an outgoing connection, whose bytes pass through unchanged.
     pub fn by_server(stream: S) -> Greeted<S> {
         Greeted { stream, greeting: None }
     }
 }
 
 impl Greeting {
-    /// Releases whole records, and everything once another kind of record or message has come. A client sends its
-    /// `ClientHello` again when the server asks for another key.
+    /// Filters complete records and marks them readable. After any record other than a `ClientHello` or
+    /// `ChangeCipherSpec`, all bytes pass through. A second `ClientHello` follows a `HelloRetryRequest`.
     fn release(&mut self) {
         while !self.is_over && self.received.len() >= self.ready + RECORD_HEADER {
             let record = &mut self.received[self.ready..];
@@ -285,7 +286,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
             ready!(Pin::new(stream).poll_read(context, &mut read))?;
             open.received.extend_from_slice(read.filled());
             if read.filled().is_empty() && !open.received.is_empty() {
-                // Go's text for a truncated record, which etcd logs as a warning, unlike an end between two records.
+                // Go's message for a truncated record. etcd logs it as a warning, unlike an EOF between two records.
                 return Poll::Ready(Err(io::Error::other("unexpected EOF")));
             }
             open.is_over |= read.filled().is_empty();

@@ -25,7 +25,7 @@ pub struct SelfSigned {
     pub key: PathBuf,
 }
 
-/// Generates a certificate for these hosts in `folder`, or returns the existing one, as etcd does.
+/// Generates a self-signed certificate for `hosts` in `dir`. Like etcd, reuses an existing certificate.
 pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Result<SelfSigned, String> {
     if validity_years == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_string());
@@ -41,7 +41,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Resu
         let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
         written.map_err(|error| format!("open {}: {}", path.display(), go_text(&error)))
     };
-    // One of the created folders can be the data directory, so all get its mode.
+    // This may create the data directory as a parent, so all new directories get its mode, 0700.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|error| format!("mkdir {}: {}", folder.display(), go_text(&error)))?;
     write(&files.key, &key, 0o600)?;
@@ -56,7 +56,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Resu
     Ok(files)
 }
 
-/// Certificate and key, in PEM.
+/// Generates a self-signed certificate and its key, both in PEM.
 fn generate(hosts: &[String], validity_years: u32) -> Result<(String, String), rcgen::Error> {
     let mut params = CertificateParams::new(hosts.to_vec())?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -64,7 +64,7 @@ fn generate(hosts: &[String], validity_years: u32) -> Result<(String, String), r
     let now = Duration::from_nanos(clock::wall_nanos());
     params.not_before = date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs());
     params.not_after = params.not_before + YEAR * validity_years;
-    // Clients can take the file itself as their certificate authority.
+    // Mark the certificate as a CA, so that clients can use it as their CA file.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign];
     params.extended_key_usages =

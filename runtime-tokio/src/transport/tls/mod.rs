@@ -1,7 +1,7 @@
 //! TLS for clients and for peers, on rustls with aws-lc-rs.
 //!
-//! [`Tls`] holds the files and rules of one side, as `--cert-file` and its relatives name them, and what was last read
-//! from them. New connections use the current files; open ones are not affected by a change.
+//! [`Tls`] holds the configuration for either client or peer traffic (`--cert-file` and related flags), as last loaded
+//! from its files. A reload affects only new connections.
 mod accept;
 mod ciphers;
 mod client;
@@ -34,35 +34,35 @@ use verify::{Allowed, Verifier};
 
 pub(crate) use hello::Greeted;
 
-/// The sides of a member, for the log.
+/// The labels of peer and client traffic in log messages.
 pub const PEER: &str = "peer";
 pub const CLIENT: &str = "client";
 
-/// The files and rules of one side. Empty names mean that a file is not given.
+/// The TLS settings for either client or peer traffic. An empty path means unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub cert_file: String,
     pub key_file: String,
-    /// The certificate that is shown to servers in place of `cert_file`.
+    /// The certificate to present on outgoing connections instead of `cert_file`.
     pub client_cert_file: String,
     pub client_key_file: String,
-    /// If this is given, clients must show a certificate, as in etcd.
+    /// The trusted CA bundle. If it is set, clients must present a certificate, as in etcd.
     pub trusted_ca_file: String,
     pub client_cert_auth: bool,
     pub crl_file: String,
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
-    /// Compare a client's address with the names in its certificate.
+    /// Whether a client's IP address must match a SAN of its certificate.
     pub checks_client_address: bool,
-    /// The certificate is generated, so the other members' certificates cannot be verified.
+    /// Whether the certificate comes from auto-TLS. If so, other members' certificates cannot be verified.
     pub is_self_signed: bool,
     pub suites: Suites,
     pub versions: Versions,
 }
 
-/// The current state of one side's files.
+/// The reloadable TLS configuration for either client or peer traffic.
 pub struct Tls {
-    /// [`PEER`] or [`CLIENT`].
+    /// The traffic that this configuration secures: [`PEER`] or [`CLIENT`].
     side: &'static str,
     /// A copy of [`Settings::checks_client_address`].
     checks_client_address: bool,
@@ -73,7 +73,8 @@ struct Loaded {
     server: Arc<ServerConfig>,
     /// Verifies clients. `None` if they need no certificate.
     clients: Option<Arc<Verifier>>,
-    /// The settings for outgoing connections. An error if servers cannot be verified, because the system has no authorities.
+    /// The configuration for outgoing connections. An error if servers cannot be verified because the OS has no trusted
+    /// CAs.
     client: Result<Arc<ClientConfig>, String>,
     /// The serial numbers of revoked certificates.
     revoked: BTreeSet<Vec<u8>>,
@@ -81,7 +82,7 @@ struct Loaded {
 }
 
 impl Tls {
-    /// Reads the files. `side`: [`PEER`] or [`CLIENT`]. Errors are for the operator.
+    /// Loads the TLS files for `side`, which is [`PEER`] or [`CLIENT`]. Error messages are meant for the operator.
     pub fn open(side: &'static str, settings: Settings) -> Result<Arc<Tls>, String> {
         let given = [
             &settings.cert_file,
@@ -174,7 +175,7 @@ fn parsed(chain: &[CertificateDer<'_>]) -> Vec<Certificate> {
     chain.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
 }
 
-/// The earliest end of validity in seconds since 1970; 0 if none can be read.
+/// The earliest expiry of `certificates`, in seconds since the Unix epoch; 0 if there are none.
 fn expiry(certificates: &[Certificate]) -> u64 {
     let ends =
         certificates.iter().map(|certificate| u64::try_from(certificate.not_after).unwrap_or_default());

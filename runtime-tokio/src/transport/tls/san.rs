@@ -4,7 +4,8 @@ use crate::transport::dns::Resolver;
 use detcd_go_x509::Certificate;
 use std::net::IpAddr;
 
-/// Checks that the certificate names this address. A certificate without names is valid from every address.
+/// Checks that a SAN of the certificate matches `address`. A certificate without IP or DNS SANs is valid from any
+/// address.
 pub async fn check(certificate: &Certificate, address: IpAddr) -> Result<(), String> {
     let address = address.to_canonical();
     let Certificate { addresses, dns_names, .. } = certificate;
@@ -30,7 +31,7 @@ pub async fn check(certificate: &Certificate, address: IpAddr) -> Result<(), Str
     Err(format!("tls: \"{address}\" does not match any of DNSNames {dns_names:?}"))
 }
 
-/// Whether a name matches a pattern. A star stands for any number of labels here, as in etcd.
+/// Whether a host name matches a DNS SAN. As in etcd, a wildcard here covers any number of labels.
 fn matches(pattern: &str, name: &str) -> bool {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let pattern = pattern.to_ascii_lowercase();

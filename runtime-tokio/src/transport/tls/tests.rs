@@ -26,7 +26,7 @@ fn authority(name: &str) -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A certificate for 127.0.0.1, changed by `change`.
+/// The parameters of a certificate for 127.0.0.1, after applying `change`.
 fn params(common_name: &str, change: impl FnOnce(&mut CertificateParams)) -> CertificateParams {
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_string()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, common_name);
@@ -60,7 +60,7 @@ impl Site {
         fs::write(self.file(file), bundle).unwrap();
     }
 
-    /// A server with the certificate `server` that requires one of `ca.crt`.
+    /// Settings for a server that presents `server.crt` and requires client certificates signed by `ca.crt`.
     fn settings(&self) -> Settings {
         Settings {
             cert_file: self.file("server.crt"),
@@ -88,7 +88,7 @@ async fn pair() -> (Stream, Stream) {
     (Stream::Tcp(accepted.unwrap().0), Stream::Tcp(client.unwrap()))
 }
 
-/// Connects, and returns the server's end, or the client's error.
+/// Performs a handshake. Returns the server's and the client's streams, or the client's error.
 async fn connect(server: &Arc<Tls>, client: &Client) -> Result<(Stream, Stream), String> {
     let (accepted, raw) = pair().await;
     let security = Security::Tls(server.clone());
@@ -126,7 +126,7 @@ async fn only_valid_client_certificates_are_accepted() {
     site.issue("of-a-server", &ca, |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     });
-    // Go and openssl accept an authority's certificate as a client's.
+    // Go and OpenSSL accept a CA certificate as a client certificate.
     site.issue("authority", &ca, |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
     site.issue("foreign-authority", &other, |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -294,7 +294,7 @@ async fn a_revoked_certificate_is_refused_though_its_session_could_resume() {
 async fn changed_files_are_used_for_new_connections() {
     let site = Site::new();
     let (old, new) = (authority("old"), authority("new"));
-    // Kubernetes replaces a secret by changing a symbolic link above its files.
+    // Kubernetes updates a secret by swapping a symlinked parent directory.
     let versions = ["v1", "v2"].map(|name| site.0.path().join(name));
     for (folder, ca) in versions.iter().zip([&old, &new]) {
         fs::create_dir(folder).unwrap();
@@ -329,7 +329,7 @@ async fn changed_files_are_used_for_new_connections() {
     assert!(connect(&server, &site.client("of-old")).await.is_err());
     connect(&server, &site.client("of-new")).await.unwrap();
 
-    // A broken file changes nothing.
+    // An invalid certificate file leaves the previous configuration in use.
     fs::write(site.file("current/server.crt"), "broken").unwrap();
     for is_forced in [false, false, true] {
         Reload::reload(&*server, is_forced);
@@ -379,7 +379,7 @@ fn unusable_files_are_named() {
     assert!(why(&|settings| settings.trusted_ca_file = empty.clone()).contains(&empty));
     assert!(why(&|settings| settings.crl_file = empty.clone()).contains(&empty));
     assert!(why(&|settings| settings.key_file.clear()).contains("must both be present"));
-    // Editors on Windows add a byte order mark and other line ends.
+    // Windows editors add a byte order mark and CRLF line endings.
     let text = fs::read_to_string(site.file("server.crt")).unwrap().replace('\n', "\r\n");
     fs::write(site.file("server.crt"), format!("\u{feff}{text}")).unwrap();
     assert!(Tls::open(CLIENT, site.settings()).is_ok());

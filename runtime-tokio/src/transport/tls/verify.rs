@@ -41,8 +41,8 @@ impl Allowed {
     }
 }
 
-/// The name that was dialled, which need not be a proper host name, and the reason of a refusal. rustls has no place for
-/// them.
+/// Per-handshake state that rustls cannot carry: the dialled name, which need not be a valid host name, and the reason
+/// why a certificate was rejected.
 #[derive(Default)]
 struct Handshake {
     name: Option<String>,
@@ -65,9 +65,9 @@ pub async fn handshake<T>(name: Option<&str>, work: impl Future<Output = io::Res
     HANDSHAKE.scope(RefCell::new(handshake), work).await
 }
 
-/// Keeps the reason, and returns the error for the alert.
+/// Stores the rejection reason for the current handshake, and returns the rustls error that selects the TLS alert.
 fn refused(reason: String, alert: CertificateError) -> Error {
-    // A test can run without a handshake.
+    // Tests may call the verifier outside a `HANDSHAKE` scope.
     HANDSHAKE.try_with(|handshake| handshake.borrow_mut().refusal = Some(reason)).ok();
     Error::InvalidCertificate(alert)
 }
@@ -75,11 +75,11 @@ fn refused(reason: String, alert: CertificateError) -> Error {
 #[derive(Debug)]
 pub struct Verifier {
     purpose: Purpose,
-    /// The trusted authorities; `None` accepts every certificate.
+    /// The trusted CAs; `None` accepts every certificate.
     roots: Option<Arc<Roots>>,
     allowed: Arc<Allowed>,
     schemes: Vec<SignatureScheme>,
-    /// The subjects of the authorities, for clients with several certificates.
+    /// The subjects of the trusted CAs, sent so that a client with several certificates can choose.
     hints: Vec<DistinguishedName>,
 }
 
@@ -96,7 +96,7 @@ impl Verifier {
         Verifier { purpose, roots, allowed, schemes, hints }
     }
 
-    /// Verifies a chain. `shown` begins with the other side's own certificate. `now`: seconds since 1970.
+    /// Verifies a certificate chain, leaf first, and returns the leaf. `now` is in seconds since the Unix epoch.
     pub fn check(&self, shown: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
         let refuse = |error: detcd_go_x509::Error| {
             let alert = match self.purpose {
@@ -112,7 +112,7 @@ impl Verifier {
             }
             None => (Certificate::parse(shown.first().unwrap_or(&&[][..])).map_err(refuse)?, false),
         };
-        // As in etcd, a name counts only in a verified certificate.
+        // As in etcd, only a verified certificate can match the allowed names.
         match matches!(*self.allowed, Allowed::All) || is_verified && self.allowed.permits(&leaf) {
             true => Ok(leaf),
             false => {

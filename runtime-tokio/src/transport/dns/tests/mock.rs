@@ -16,10 +16,10 @@ use std::{
     thread,
 };
 
-/// Priority, host and port.
+/// The priority, host and port of an SRV record.
 pub type Host<'a> = (u16, &'a str, u16);
 
-/// A name server that runs until the process ends.
+/// A mock name server that runs until the process exits.
 pub struct NameServer {
     pub address: SocketAddr,
     over_udp: Arc<AtomicUsize>,
@@ -30,7 +30,7 @@ type Zone = BTreeMap<String, Entry>;
 
 #[derive(Clone)]
 pub enum Entry {
-    /// No records at all refer to other servers.
+    /// The name's records. An empty list produces a referral.
     Records(Vec<RData<'static>>),
     Silence,
     Failure,
@@ -49,7 +49,7 @@ pub fn pointer(name: &str) -> Entry {
 }
 
 impl NameServer {
-    /// Answers with these SRV records, by name. Refers to other servers for a name without any.
+    /// Starts a server with these SRV records, by name. A name with an empty list gets a referral.
     pub fn start(zone: &[(&str, &[Host<'_>])]) -> NameServer {
         let record = |&(priority, host, port): &Host<'_>| {
             RData::SRV(SRV { priority, weight: 0, port, target: Name::new(host).unwrap().into_owned() })
@@ -96,7 +96,7 @@ impl NameServer {
         self.zone.lock().unwrap().insert(name.to_string(), entry);
     }
 
-    /// A resolver that asks only this server.
+    /// A resolver that queries only this server.
     pub fn resolver(&self) -> Resolver {
         let conf = ResolvConf { servers: vec![self.address], ..ResolvConf::parse("", "") };
         Resolver::new(move || Sources::new(conf.clone(), "", ""))

@@ -50,7 +50,7 @@ async fn found(resolver: &Resolver, host: &str) -> String {
 #[tokio::test]
 async fn a_name_has_addresses_of_both_families_in_any_search_domain() {
     let server = serving("m1.etcd.b.example", addresses(&["127.0.0.2", "::1"]));
-    // musl would not search for a name with `ndots` dots.
+    // musl would skip the search list for a name with at least `ndots` dots.
     let resolver = at(&[&server], "search a.example b.example");
     assert_eq!(found(&resolver, "m1.etcd").await, "127.0.0.2 ::1");
     assert_eq!(found(&resolver, "m1.etcd.b.example.").await, "127.0.0.2 ::1");

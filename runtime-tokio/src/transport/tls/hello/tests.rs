@@ -16,7 +16,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// rustls sends only proper names, so the test replaces this one by another of the same length.
+/// rustls sends only valid host names, so the test replaces this name on the wire with an invalid name of the same
+/// length.
 const PROPER: &[u8] = b"etcd-2379";
 const SENT: &[u8] = b"etcd:2379";
 
@@ -31,7 +32,7 @@ fn renamed(bytes: &[u8]) -> Cow<'_, [u8]> {
 #[tokio::test]
 async fn a_server_name_that_is_no_host_name_is_ignored() {
     let folder = TempDir::new("hello");
-    // The sent name must not be in the certificate: the test would replace it there, too.
+    // The SNI name must not occur in the certificate, or the test would rewrite it there too.
     let files = self_signed(folder.path(), &["localhost".to_string()], 1).unwrap();
     let settings = Settings {
         cert_file: files.cert.display().to_string(),
@@ -59,7 +60,7 @@ async fn a_server_name_that_is_no_host_name_is_ignored() {
             let count = theirs.read(&mut first).await.unwrap();
             let sent = renamed(&first[..count]);
             assert_ne!(*sent, first[..count]);
-            // The first message arrives in pieces.
+            // Deliver the `ClientHello` in several chunks.
             for piece in sent.chunks(100) {
                 to_server.write_all(piece).await.unwrap();
                 tokio::task::yield_now().await;
@@ -80,7 +81,7 @@ async fn a_server_name_that_is_no_host_name_is_ignored() {
     }
 }
 
-/// A `ClientHello` with this content of its server name extension.
+/// Builds a `ClientHello` whose SNI extension contains `server_name`.
 fn hello(server_name: &[u8]) -> Vec<u8> {
     let length = |content: &[u8]| (content.len() as u16).to_be_bytes();
     let extension = [&SERVER_NAME[..], &length(server_name), server_name].concat();
@@ -111,7 +112,7 @@ fn only_unusable_names_are_hidden_and_all_are_restored() {
         hide(&mut read);
         assert_eq!(read != sent, is_hidden, "{server_name:?}");
         assert_eq!(*restored(&read), sent);
-        // A part, and other messages around it.
+        // The SNI is also restored in a truncated `ClientHello`, and between other messages.
         assert_eq!(*restored(&read[..read.len() - 1]), sent[..sent.len() - 1]);
         let other = [2, 0, 0, 1, 7];
         assert_eq!(*restored(&[&other[..], &read, &other].concat()), [&other[..], &sent, &other].concat());

@@ -5,7 +5,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// In 2027.
+/// The verification time of these tests: 2027-01-15, in seconds since the Unix epoch.
 const NOW: i64 = 1_800_000_000;
 
 const UNKNOWN: &str = "x509: certificate signed by unknown authority";
@@ -18,7 +18,7 @@ struct Own {
     der: CertificateDer<'static>,
 }
 
-/// Valid from 2020 to 2040. Without `issuer`, self-signed.
+/// Issues a certificate that is valid from 2020 to 2040. It is self-signed if `issuer` is `None`.
 fn issue(name: &str, issuer: Option<&Own>, change: impl FnOnce(&mut CertificateParams)) -> Own {
     let mut params = CertificateParams::new(vec!["localhost".to_string()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -47,14 +47,14 @@ fn verifier(purpose: Purpose, trusted: &[&CertificateDer<'static>], allowed: All
     Verifier::new(purpose, Some(Arc::new(roots)), Arc::new(allowed), &Suites::default().provider())
 }
 
-/// The reason of a refusal; empty without one.
+/// The reason why `verifier` rejects `chain`; empty if it accepts the chain.
 async fn refusal(verifier: &Verifier, shown: &[&Own]) -> String {
     let shown: Vec<&[u8]> = shown.iter().map(|own| &*own.der).collect();
     let checked = async { verifier.check(&shown, None, NOW).map_err(io::Error::other) };
     handshake(None, checked).await.map_or_else(|error| go_text(&error), |_| String::new())
 }
 
-/// Shows the certificate to a server and to a client.
+/// Presents `chain` to a server and to a client, and asserts each side's error. An empty error means acceptance.
 async fn check(trusted: &[&CertificateDer<'static>], shown: &[&Own], to_server: &str, to_client: &str) {
     for (purpose, expected) in [(Purpose::Client, to_server), (Purpose::Server, to_client)] {
         let found = refusal(&verifier(purpose, trusted, Allowed::All), shown).await;
@@ -74,7 +74,7 @@ async fn an_expired_authority_vouches_for_no_certificate() {
                  2021-01-01T00:00:00Z";
     check(&[&valid.der, &expired.der], &[&issue("a", Some(&expired), |_| {})], error, error).await;
     check(&[&valid.der, &expired.der], &[&issue("a", Some(&valid), |_| {})], "", "").await;
-    // A renewed authority keeps its key.
+    // A CA that is renewed with the same key still validates the certificates that it issued.
     let mut renewed = expired.params.clone();
     renewed.not_after = date_time_ymd(2040, 1, 1);
     let renewed = renewed.self_signed(&expired.key).unwrap();
@@ -131,7 +131,7 @@ async fn allowed_names_need_a_verified_certificate() {
             let mut verifier = verifier(purpose, &[&ca.der], allowed);
             let expected = if is_allowed { "" } else { "client certificate authentication failed" };
             assert_eq!(refusal(&verifier, &[&shown]).await, expected, "{:?}", verifier.allowed);
-            // As with `--peer-auto-tls`.
+            // Without trusted CAs, as with `--peer-auto-tls`, no name is allowed.
             verifier.roots = None;
             assert_eq!(refusal(&verifier, &[&shown]).await, "client certificate authentication failed");
         }
