@@ -1,4 +1,4 @@
-//! The JSON gateway of a real member. `http/gateway` has tests of the JSON mapping; tests/scripts/compare-gateway.sh compares all
+//! The JSON gateway of a real member. `api/gateway` has tests of the JSON mapping; tests/scripts/compare-gateway.sh compares all
 //! paths with a real etcd.
 use crate::support::{Member, TempDir, started};
 use serde_json::{Value, json};
@@ -18,6 +18,20 @@ fn call(member: &Member, path: &str, request: Value) -> Value {
     let (code, body) = member.http_post(path, &request.to_string());
     assert_eq!(code, 200, "{path} {request}: {body}");
     serde_json::from_str(&body).unwrap()
+}
+
+#[test]
+fn a_huge_timeout_does_not_stop_the_member() {
+    let (_dir, member) = one("huge-timeout");
+    for unit in ['n', 'm', 'S', 'M', 'H'] {
+        for (amount, code) in [(i64::MAX as u64, "200"), (u64::MAX, "400")] {
+            let mut stream = TcpStream::connect(&member.client).unwrap();
+            let headers = format!("Grpc-Timeout: {amount}{unit}\r\nContent-Length: 2");
+            write!(stream, "POST /v3/maintenance/status HTTP/1.0\r\n{headers}\r\n\r\n{{}}").unwrap();
+            let response = std::io::read_to_string(stream).unwrap();
+            assert_eq!(response.split(' ').nth(1), Some(code), "{amount}{unit}: {response}");
+        }
+    }
 }
 
 #[test]

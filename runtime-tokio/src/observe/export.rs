@@ -65,7 +65,7 @@ fn start_with(
     first_pause: Duration,
 ) -> Result<mpsc::Sender<Job>, String> {
     let route = Route::new(&collector.address, variables.tls.clone())?;
-    let (jobs, waiting) = mpsc::channel(variables.waiting_max);
+    let (jobs, waiting) = mpsc::channel(variables.waiting_max.min(tokio::sync::Semaphore::MAX_PERMITS));
     on.spawn(async move {
         let mut client = Grpc::new(route.channel());
         if variables.is_compressed {
@@ -178,7 +178,7 @@ impl Exporter {
             // Jitter keeps many members from retrying at the same time.
             let chance = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
             match pauses.after(&error, chance) {
-                Some(pause) if Instant::now() + pause < end => sleep(pause).await,
+                Some(pause) if pause < end.saturating_duration_since(Instant::now()) => sleep(pause).await,
                 _ => return Err(error),
             }
         }

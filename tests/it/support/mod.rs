@@ -12,9 +12,8 @@ use std::{
     net::TcpStream,
     ops::{Deref, DerefMut},
     os::unix::process::ExitStatusExt as _,
-    path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
+    path::Path,
+    process::{Command, Output, Stdio},
     time::{Duration, Instant},
 };
 use tonic::transport::{Channel, Endpoint};

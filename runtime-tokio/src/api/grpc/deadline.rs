@@ -35,11 +35,11 @@ pub fn parse(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
     }
 }
 
-/// Parses digits and a unit, as in `500m`.
+/// Parses digits and a unit, as in `500m`. Saturates at Go's longest duration, which an `Instant` can always add.
 pub fn duration(text: &str) -> Option<Duration> {
     let (amount, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let amount: u64 = amount.parse().ok()?;
-    Some(match unit {
+    let amount = u64::try_from(amount.parse::<i64>().ok()?).ok()?;
+    let timeout = match unit {
         "H" => Duration::from_secs(amount.saturating_mul(3600)),
         "M" => Duration::from_secs(amount.saturating_mul(60)),
         "S" => Duration::from_secs(amount),
@@ -47,7 +47,8 @@ pub fn duration(text: &str) -> Option<Duration> {
         "u" => Duration::from_micros(amount),
         "n" => Duration::from_nanos(amount),
         _ => return None,
-    })
+    };
+    Some(timeout.min(Duration::from_nanos(i64::MAX as u64)))
 }
 
 /// Drops the call at its deadline and returns DeadlineExceeded. A proposal that the call already made may still commit.
